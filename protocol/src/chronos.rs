@@ -1,4 +1,4 @@
-//! Chronos' JSON, with its fields in its order.
+//! Chronos' JSON format, with the same fields in the same order.
 
 use crate::timestamp;
 use bramble_core::model::{
@@ -71,7 +71,8 @@ pub fn format_time(time: Option<Time>) -> String {
     time.map(timestamp::format).unwrap_or_default()
 }
 
-/// The schedule of a job from its next start on; empty for a job that has none.
+/// Formats a job's schedule, starting at its next run. Returns an empty string for unscheduled
+/// jobs.
 pub fn schedule(record: &JobRecord) -> String {
     match &record.job.trigger {
         Trigger::Schedule(schedule) => schedule.to_text(record.next, record.left),
@@ -80,7 +81,7 @@ pub fn schedule(record: &JobRecord) -> String {
 }
 
 impl JobView {
-    /// A job as Chronos shows it.
+    /// Converts a job to its Chronos representation.
     pub fn of(record: &JobRecord) -> Self {
         let (job, counts) = (&record.job, &record.counts);
         let written: Map<String, Value> = serde_json::from_str(&job.written).unwrap_or_default();
@@ -151,7 +152,7 @@ impl JobView {
     }
 }
 
-/// The files of a job in the present and in the older form.
+/// Returns a job's files in both the current `fetch` format and the legacy `uris` format.
 fn files(written: &Map<String, Value>) -> (Value, Value) {
     let list = |key: &str| written.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let (mut fetch, mut uris) = (list("fetch"), list("uris"));
@@ -164,7 +165,7 @@ fn files(written: &Map<String, Value>) -> (Value, Value) {
     (fetch.into(), uris.into())
 }
 
-/// A container with all fields that Chronos writes.
+/// Fills in a container with all fields that Chronos outputs.
 fn container(given: &Value) -> Value {
     let mut all = json!({
         "type": "DOCKER",
@@ -193,7 +194,7 @@ pub struct SummaryView {
     pub disabled: bool,
 }
 
-/// How the last run of a job ended, in Chronos' words.
+/// Returns the Chronos status for the outcome of a job's last run.
 pub fn status(record: &JobRecord) -> &'static str {
     match record.counts.last_succeeded() {
         None => "fresh",

@@ -1,21 +1,21 @@
-//! CBOR frames: the only file that uses serde_cbor (archived upstream) and ciborium, which read and write
-//! the same bytes.
+//! CBOR framing. This is the only module that uses serde_cbor (archived upstream) and ciborium,
+//! whose encodings are compatible.
 //!
 //! A frame is a 4-byte big-endian length, one version byte, and one CBOR value. The size is checked
-//! before the body is read, and the depth is limited.
+//! before the body is read, and the nesting depth is limited.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Version byte of every frame. A reader refuses any other.
+/// Version byte of every frame. Readers reject other versions.
 pub const FRAME_VERSION: u8 = 1;
 /// Version byte of a frame that is a chunk of a larger message. The last chunk has
 /// [`FRAME_VERSION`].
 pub const FRAME_CONTINUED: u8 = 2;
-/// Largest frame body in bytes.
+/// Maximum size of a frame body in bytes.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Bytes before the body: length and version.
+/// Size of the frame header, which holds the length and the version.
 pub const FRAME_HEAD_BYTES: usize = 5;
 
 /// Maximum nesting depth of lists and maps.
@@ -39,15 +39,15 @@ pub enum CodecError {
     Version(u8),
 }
 
-/// Encode one value without a frame (for stores).
+/// Encodes a value without a frame header, for storage.
 pub fn to_bytes<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     serde_cbor::to_vec(value).map_err(CodecError::Encode)
 }
 
-/// Decode one value without a frame (for stores).
+/// Decodes a value without a frame header, for storage.
 ///
-/// By ciborium, because serde_cbor compiles the code of every type four times (definite and indefinite
-/// lists and maps).
+/// Uses ciborium, because serde_cbor instantiates the decoder of every type four times (for
+/// definite- and indefinite-length lists and maps).
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let failed = |source| CodecError::Decode { bytes: bytes.len(), source };
     let mut rest = bytes;
@@ -59,7 +59,7 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Encode one value as a whole frame.
+/// Encodes a value as a complete frame.
 pub fn to_frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let body = to_bytes(value)?;
     if body.len() > FRAME_BYTES_MAX {
@@ -68,13 +68,13 @@ pub fn to_frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok([&frame_head(body.len(), FRAME_VERSION), body.as_slice()].concat())
 }
 
-/// The header of a frame whose body has `length` bytes, at most [`FRAME_BYTES_MAX`].
+/// Builds the header for a body of `length` bytes, which must not exceed [`FRAME_BYTES_MAX`].
 pub fn frame_head(length: usize, version: u8) -> [u8; FRAME_HEAD_BYTES] {
     let [a, b, c, d] = (length as u32).to_be_bytes();
     [a, b, c, d, version]
 }
 
-/// Check a frame's head; returns the length of the body that follows.
+/// Validates a frame header and returns the length of the body.
 pub fn body_length(head: &[u8; FRAME_HEAD_BYTES]) -> Result<usize, CodecError> {
     let length = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
     if head[4] != FRAME_VERSION {

@@ -1,17 +1,19 @@
-//! The contract between an agent and its executors: files in the task's directory and frames on
-//! a unix socket.
+//! The protocol between an agent and its executors: files in the task's directory and frames on a
+//! Unix socket.
 //!
 //! The agent writes `<run-dir>/tasks/<task id>/spec` ([`ExecutorSpec`], CBOR), then starts `bramble
-//! executor <that directory>`. The executor binds `socket` there, creates the container (init
-//! waiting before exec), and answers every connection with its current [`FromExecutor`] state
-//! first. On [`ToExecutor::Start`] it lets the container run. When the container has ended and all
-//! its remains are removed, the executor writes `exit` ([`ExitRecord`], CBOR, by rename) and ends.
-//! A socket that closes without an `exit` file means the executor died.
+//! executor <that directory>`. The executor binds `socket` there and creates the container, whose
+//! init process waits before exec. On every new connection, the executor first sends its current
+//! [`FromExecutor`] state. It starts the container on [`ToExecutor::Start`].
+//!
+//! After the container has exited and been cleaned up, the executor atomically writes `exit`
+//! ([`ExitRecord`], CBOR) and exits. If the socket closes and there is no `exit` file, the executor
+//! has died.
 
 use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-/// Version of this contract; an executor keeps running while its agent is upgraded.
+/// Protocol version. Executors keep running across agent upgrades, so the two sides may differ.
 pub const EXECUTOR_PROTOCOL: u32 = 1;
 /// Time between a container's stop signal and SIGKILL when the host shuts down.
 pub const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
@@ -23,7 +25,7 @@ pub const EXIT_FILE: &str = "exit";
 /// Pid and start time of the executor itself ([`ProcessKey`], CBOR), written first.
 pub const PID_FILE: &str = "pid";
 
-/// Identifies a process, so that it cannot be mistaken for a later one with the same pid.
+/// Identifies a process uniquely, even if its pid is later reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessKey {
     pub pid: i32,
@@ -31,7 +33,7 @@ pub struct ProcessKey {
     pub start_ticks: u64,
 }
 
-/// Everything an executor needs; nothing in it changes while the container runs.
+/// An executor's configuration. Immutable while the container runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutorSpec {
     pub protocol: u32,
@@ -44,11 +46,12 @@ pub struct ExecutorSpec {
     pub sandbox: String,
     /// Compiled seccomp filter (raw `sock_filter` array); `None` = unconfined.
     pub seccomp_bpf: Option<String>,
-    /// Each log file is rotated at this size in bytes; one rotation is kept.
+    /// Size in bytes at which each log file is rotated. One rotated file is retained.
     pub log_bytes_max: u64,
-    /// CPU quota in microseconds per 100 ms, set once the container runs; `None` = no limit.
+    /// CPU quota in microseconds per 100 ms, applied once the container is running. `None` means
+    /// unlimited.
     pub cpu_quota_us: Option<u64>,
-    /// Memory limit in bytes, for the message when it was exceeded.
+    /// Memory limit in bytes, used in the out-of-memory message.
     pub mem_limit_bytes: Option<u64>,
     /// Whether SIGTERM goes to every process (command tasks) or only to init (image tasks).
     pub term_all: bool,
@@ -56,31 +59,30 @@ pub struct ExecutorSpec {
     pub cgroup: String,
     /// Allocate a terminal for the container's init.
     pub tty: bool,
-    /// `name`, `uid`, `name:group` or `uid:gid`, from the container's own `/etc/passwd` and
-    /// `/etc/group` once its root is mounted; `None` = root.
+    /// `name`, `uid`, `name:group` or `uid:gid`, resolved with the container's `/etc/passwd` and
+    /// `/etc/group` after its root is mounted. Defaults to root.
     #[serde(default)]
     pub user: Option<String>,
     /// Additional groups, by name or number.
     #[serde(default)]
     pub groups: Vec<String>,
-    /// Signal that asks the container to stop; `None` = SIGTERM.
+    /// Signal for stopping the container gracefully. Defaults to SIGTERM.
     #[serde(default)]
     pub stop_signal: Option<i32>,
-    /// First process of another container, whose network namespace this one joins instead of
-    /// getting its own (containers of one pod).
+    /// Init process of another container in the same pod. This container joins its network
+    /// namespace instead of creating one.
     #[serde(default)]
     pub network_of: Option<ProcessKey>,
     /// The agent sends [`ExecutorSecrets`] (CBOR) on standard input and closes it.
     #[serde(default)]
     pub secrets: bool,
-    /// Directories of volumes on the host: each gets the task's user as its owner.
+    /// Volume directories on the host. Their owner is set to the task's user.
     #[serde(default)]
     pub volumes: Vec<String>,
-    /// Directories on the host that are filled from a path of the image if they are empty.
+    /// Host directories that, if empty, are populated from a path in the image.
     #[serde(default)]
     pub seeds: Vec<(String, String)>,
-    /// Directories of the image with their modes, users and groups, if the unpacked layers show
-    /// different ones.
+    /// Path, mode, uid and gid of image directories whose metadata is wrong in the unpacked layers.
     #[serde(default)]
     pub owners: Vec<(String, u32, u32, u32)>,
     /// Run an init process that reaps orphans and forwards signals to the command.
@@ -89,18 +91,18 @@ pub struct ExecutorSpec {
     /// The container may use swap.
     #[serde(default)]
     pub swaps: bool,
-    /// The container runs only until the deadline of the last [`ToExecutor::Lease`], and does not
-    /// start without one. The executor enforces this by itself: its agent may be dead, or stopped.
+    /// The container needs a [`ToExecutor::Lease`] to start, and runs only until the latest lease
+    /// expires. The executor enforces this itself, because the agent may be dead or stopped.
     #[serde(default)]
     pub leased: bool,
 }
 
-/// Values for a container that must not be written to its directory.
+/// Secrets for a container. They must never be written to the task's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutorSecrets {
-    /// Variables of its environment, without NUL bytes; they override the specification's.
+    /// Environment variables, without NUL bytes. They override the variables in the spec.
     pub env: Vec<(String, Secret)>,
-    /// Content of files by their absolute path in the container.
+    /// File contents, by absolute path in the container.
     pub files: Vec<(String, Secret)>,
 }
 
@@ -110,11 +112,11 @@ impl ExecutorSecrets {
     }
 }
 
-/// File name in a directory of one exec: [`ExecSpec`], CBOR.
+/// Name of the file in an exec session's directory that holds the [`ExecSpec`], as CBOR.
 pub const EXEC_FILE: &str = "exec";
-/// File in the task's directory for the executor's own last messages.
+/// File in the task's directory that holds the executor's own most recent log messages.
 pub const LOG_FILE: &str = "log";
-/// Unix socket in a directory of one exec that receives the terminal's master end.
+/// Unix socket in an exec session's directory that receives the pty master.
 pub const CONSOLE_FILE: &str = "console";
 
 /// The command that `bramble exec-in <directory>` runs in a running container.
@@ -131,22 +133,23 @@ pub struct ExecSpec {
 pub enum RootFs {
     /// Overlay of read-only layers (topmost first) with a private upper directory.
     Overlay { layers: Vec<String>, upper: String, work: String, mountpoint: String },
-    /// A directory prepared by the agent, used as it is (command tasks).
+    /// A directory prepared by the agent and used as is, for command tasks.
     Directory { path: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToExecutor {
     Start,
-    /// SIGTERM, then SIGKILL after the grace. A shorter grace replaces a longer one.
+    /// Sends SIGTERM, then SIGKILL after the grace period. A later request can shorten the grace
+    /// period.
     Stop {
         grace_ms: u64,
     },
-    /// Ask for the container's state: the agent is going to use its network namespace, for example.
+    /// Requests the container's state, for example before the agent uses its network namespace.
     Query,
-    /// Lets a `leased` container run until this moment (CLOCK_BOOTTIME, milliseconds); a time
-    /// before the last one changes nothing. Never sent to an executor whose specification has no
-    /// lease, because it may be of an earlier version.
+    /// Lets a `leased` container run until this deadline (`CLOCK_BOOTTIME`, in milliseconds). A
+    /// deadline earlier than the current one is ignored. Never sent unless the spec is `leased`,
+    /// because an older executor may not support this message.
     Lease {
         until_ms: u64,
     },
@@ -154,7 +157,7 @@ pub enum ToExecutor {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromExecutor {
-    /// The container waits for `Start`; `init` is its first process.
+    /// The container is waiting for `Start`. `init` is its first process.
     Created {
         init: ProcessKey,
     },
@@ -164,9 +167,9 @@ pub enum FromExecutor {
     Stopping {
         init: ProcessKey,
     },
-    /// Followed by the end of the connection; the `exit` file is in place.
+    /// The `exit` file has been written. The connection closes after this message.
     Exited(ExitRecord),
-    /// The container could not be created or started; nothing of it is left.
+    /// The container could not be created or started, and has been cleaned up.
     Failed {
         message: String,
     },
@@ -177,9 +180,9 @@ pub enum FromExecutor {
 pub struct ExitRecord {
     /// Exit code, or 128 + signal.
     pub code: i32,
-    /// The kernel killed at least one of its processes for memory.
+    /// The kernel OOM-killed at least one of the container's processes.
     pub oom: bool,
-    /// The container exited because it was asked to stop.
+    /// The container exited after a stop request.
     pub stopped: bool,
     /// The reason, if the container never ran.
     pub failure: Option<String>,

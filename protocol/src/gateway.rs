@@ -19,7 +19,7 @@ pub enum ToGateway {
     /// The addresses on which to serve DNS. Replaces the previous list.
     Names(Vec<DnsListener>),
     Services(ServiceUpdate),
-    /// The certificates for HTTPS, by host: chain and private key in PEM. Replaces the earlier ones.
+    /// HTTPS certificates by host, each a PEM chain and private key. Replaces the previous set.
     Certificates(BTreeMap<String, Secret>),
     /// The node's network configuration. Replaces the previous message.
     Machine(NodeNetwork),
@@ -46,7 +46,7 @@ pub struct NodeNetwork {
     pub bridge: Option<(Ipv4Addr, u8)>,
     /// Published ports of containers, with the containers' own addresses.
     pub published: Vec<PortForward>,
-    /// Host ports of the tasks that run here.
+    /// Host ports used by tasks on this node.
     pub held: Vec<u16>,
 }
 
@@ -70,8 +70,8 @@ pub struct DnsListener {
 pub enum DnsClients {
     /// Any client, for cluster names only.
     Anyone,
-    /// All names, but only for clients in the same subnet with this prefix length: containers and
-    /// the host.
+    /// Resolves all names, but only for clients in the listener's subnet, which has this prefix
+    /// length. These clients are the containers and the host.
     Near(u8),
 }
 
@@ -83,11 +83,11 @@ pub enum FromGateway {
         /// Requested addresses whose port is in use by another process.
         taken: Vec<IpAddr>,
     },
-    /// The gateway routes connections with the service table of this number.
+    /// The number of the service table that the gateway is using to route connections.
     Serves(u64),
     /// Service ports that the gateway cannot serve because other host processes use them.
     Occupied(Vec<u16>),
-    /// The addresses of the sockets that follow: for each one the UDP socket, then the TCP socket.
+    /// The addresses of the sockets that follow. Each address has a UDP socket, then a TCP socket.
     HandsOver(Vec<SocketAddr>),
     Traffic(Box<Traffic>),
     /// The gateway's state, sent after the sockets. The old gateway keeps serving its open
@@ -114,7 +114,7 @@ pub struct AccessLogEntry {
     pub client: IpAddr,
     pub method: String,
     pub host: String,
-    /// Without its query, which may hold secrets.
+    /// Excludes the query string, which may contain secrets.
     pub path: String,
     pub status: u16,
     pub took_ms: u64,

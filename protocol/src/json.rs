@@ -3,15 +3,15 @@
 use bramble_core::text;
 use serde_json::Value;
 
-/// Why a text is not JSON, and how to correct it.
+/// A JSON syntax error, with a hint on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct NotJson(pub String);
 
-/// Read one JSON value in any encoding that editors write.
+/// Parses a JSON value in any text encoding that editors commonly use.
 ///
 /// # Errors
-/// The text is not JSON: the error says where, and for common mistakes also why.
+/// The text is not valid JSON. The error gives the position and, for common mistakes, a hint.
 pub fn read(bytes: &[u8]) -> Result<Value, NotJson> {
     let text = text::read(bytes).map_err(|error| NotJson(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
@@ -20,7 +20,7 @@ pub fn read(bytes: &[u8]) -> Result<Value, NotJson> {
     })
 }
 
-/// The explanation for common mistakes in definitions that users copied or edited.
+/// Returns a hint for common mistakes in pasted or hand-edited definitions.
 fn hint(text: &str, line: usize, column: usize) -> Option<&'static str> {
     if text.trim_start().starts_with("```") {
         return Some("remove the surrounding ``` lines");

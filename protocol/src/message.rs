@@ -16,11 +16,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Largest number of images that an agent reports, the latest first.
+/// Maximum number of images that an agent reports, newest first.
 pub const HELD_IMAGES_MAX: usize = 1000;
-/// Certificates in one [`CertificateUpdate`]: each has up to [`SECRET_BYTES_MAX`](crate::secret::SECRET_BYTES_MAX).
+/// Maximum certificates per [`CertificateUpdate`]. Each can be up to
+/// [`SECRET_BYTES_MAX`](crate::secret::SECRET_BYTES_MAX) long.
 const CERTIFICATES_MAX: usize = 100;
-/// Apps and tasks in one [`ServiceUpdate`], except for a single app with more.
+/// Maximum apps and tasks per [`ServiceUpdate`]. A single app may exceed this limit.
 const UPDATE_TASKS_MAX: usize = 5000;
 
 /// Messages from an agent on its session.
@@ -29,19 +30,20 @@ pub enum ToMaster {
     /// First frame. The master commits the agent before it responds with [`ToAgent::Welcome`].
     Hello {
         agent: Agent,
-        /// A random number that each process chooses at its start: two numbers at the same time
-        /// with one key mean a cloned disk. 0 = not sent.
+        /// A random number that the process picks at startup. Two values in use at once with the
+        /// same node key indicate a cloned disk. 0 means not sent.
         #[serde(default)]
         life: u64,
-        /// The agent wants [`ToAgent::Services`], which older agents do not know.
+        /// The agent subscribes to [`ToAgent::Services`], which older agents do not support.
         #[serde(default)]
         services: bool,
-        /// The agent's gateway routes connections. The agent wants [`ToAgent::Certificates`] and
-        /// reports the active service table with [`ToMaster::Serves`].
+        /// The agent's gateway routes connections. The agent subscribes to
+        /// [`ToAgent::Certificates`] and reports the active service table with
+        /// [`ToMaster::Serves`].
         #[serde(default)]
         serves: bool,
     },
-    /// The gateway routes connections with the service table of this number.
+    /// The number of the service table that the gateway is using to route connections.
     Serves(u64),
     /// Replaces the agent's earlier offer.
     Offer(Offer),
@@ -51,17 +53,17 @@ pub enum ToMaster {
     Resync,
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
-    /// Request a lease for tasks on this agent. `asked_ms` is the time of the request on the
-    /// agent's own clock.
+    /// Requests a lease for this agent's tasks. `asked_ms` is the time of the request on the
+    /// agent's clock.
     Renew { asked_ms: u64 },
-    /// The images that other nodes can get from this one: the whole list, sent after every change.
-    /// At most [`HELD_IMAGES_MAX`].
+    /// The full list of images that peers can fetch from this node, sent after every change.
+    /// Limited to [`HELD_IMAGES_MAX`] entries.
     Images(Vec<HeldImage>),
-    /// Ask which other nodes have an image. Answered by [`ToAgent::PortOwners`].
+    /// Queries which other nodes have an image. The response is [`ToAgent::Holders`].
     WhoHolds {
         /// Request ID, chosen by the agent and echoed in the response.
         inquiry: u64,
-        /// Normalised, with a tag or a digest.
+        /// The normalised image reference, with a tag or a digest.
         reference: String,
         /// The digest, if the reference contains one.
         digest: Option<String>,
@@ -73,7 +75,7 @@ pub enum ToMaster {
 pub enum ToAgent {
     Welcome,
     Assignments(AssignmentSet),
-    /// These reports are committed: the agent may drop them from its ledger.
+    /// These status updates are committed, so the agent may drop them from its ledger.
     Acknowledge(Vec<StatusKey>),
     /// The full list of released volumes, whose data must be removed. A volume that is not listed
     /// is never removed.
@@ -84,8 +86,8 @@ pub enum ToAgent {
         asked_ms: u64,
         ttl_ms: u64,
     },
-    /// The nodes that have an image, those with the latest image first. The leader's own node may
-    /// have no address here: the agent is already connected to it.
+    /// The nodes that have an image, newest image first. The leader's address may be omitted,
+    /// because the agent is already connected to it.
     Holders {
         inquiry: u64,
         holders: Vec<NodeObservation>,
@@ -97,20 +99,21 @@ pub enum ToAgent {
         /// The addresses of the masters that this master has seen.
         masters: Vec<NodeObservation>,
     },
-    /// The addresses of the masters, in case this one is lost.
+    /// The addresses of the masters, for failover if this master becomes unreachable.
     Masters(Vec<NodeObservation>),
-    /// The members of the cluster that an agent must know.
+    /// The cluster membership data that an agent needs.
     Members {
-        /// Every master: accepted by its key, whichever CA issued its certificate.
+        /// All masters. They are authenticated by key, regardless of which CA issued their
+        /// certificates.
         masters: Vec<NodeId>,
         /// All removed nodes. The agent must reject their requests.
         removed: Vec<NodeId>,
     },
     /// A service table update. The first message of a session has the full table.
     Services(ServiceUpdate),
-    /// The certificates for HTTPS that have changed.
+    /// Changes to the HTTPS certificates.
     Certificates(CertificateUpdate),
-    /// This agent's certificate from the present CA, and that CA's own certificate, DER.
+    /// This agent's certificate from the current CA, and the CA certificate, both in DER.
     Identity {
         certificate: Vec<u8>,
         ca: Vec<u8>,
@@ -120,33 +123,33 @@ pub enum ToAgent {
 /// A service table update. Updates within a session are sequential, with no gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceUpdate {
-    /// Begin with an empty table.
+    /// Clears the table before the update is applied.
     pub anew: bool,
     pub put: BTreeMap<AppId, Arc<Service>>,
     pub remove: Vec<AppId>,
-    /// `None`: as before.
+    /// `None` means unchanged.
     pub nodes: Option<Arc<Vec<NodeAddress>>>,
-    /// More messages belong to this update. The table is valid only after the last one.
+    /// The update continues in the next message. The table is valid only after the last message.
     pub more: bool,
     /// The table's number after this update; 0 from older leaders, which do not number tables.
     #[serde(default)]
     pub number: u64,
-    /// The table's host proof after this update.
+    /// The table's ACME challenge data after this update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<AcmeChallenge>,
 }
 
-/// Changes of the certificates for HTTPS, by host: each with its chain and its private key, in PEM.
+/// Changes to the HTTPS certificates, by host. Each value is a PEM chain and private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateUpdate {
-    /// Forget all earlier ones.
+    /// Clears all certificates before the update is applied.
     pub anew: bool,
     pub put: BTreeMap<String, Secret>,
     pub remove: Vec<String>,
 }
 
 impl CertificateUpdate {
-    /// Change the certificates as the message says.
+    /// Applies the update to `known`.
     pub fn apply(self, known: &mut BTreeMap<String, Secret>) {
         if self.anew {
             known.clear();
@@ -155,7 +158,7 @@ impl CertificateUpdate {
         self.remove.iter().for_each(|host| drop(known.remove(host)));
     }
 
-    /// The change from some certificates to others, in messages that are not too large.
+    /// Computes the difference between two certificate sets, split into messages of bounded size.
     pub fn between(
         before: Option<&BTreeMap<String, Secret>>,
         now: &BTreeMap<String, Secret>,
@@ -184,7 +187,7 @@ impl CertificateUpdate {
 pub struct ServiceUpdateAssembler(Option<ServiceTable>);
 
 impl ServiceUpdateAssembler {
-    /// The table after this message; `None` while more messages belong to the change.
+    /// Applies a message and returns the new table, or `None` if the update is not complete yet.
     pub fn push(&mut self, known: &ServiceTable, news: ServiceUpdate) -> Option<ServiceTable> {
         let mut table = self.0.take().unwrap_or_else(|| known.clone());
         let more = news.more;
@@ -200,7 +203,8 @@ impl ServiceUpdateAssembler {
 }
 
 impl ServiceUpdate {
-    /// The change from one table to another, in messages that are not too large; none if they are equal.
+    /// Computes the difference between two tables, split into messages of bounded size. Returns no
+    /// messages if the tables are equal.
     pub fn between(before: Option<&ServiceTable>, now: &ServiceTable) -> Vec<ServiceUpdate> {
         let empty = ServiceTable::default();
         let (anew, before) = (before.is_none(), before.unwrap_or(&empty));
@@ -258,11 +262,11 @@ impl ServiceUpdate {
 /// An image that an agent can serve to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldImage {
-    /// Normalised.
+    /// The normalised image reference.
     pub reference: String,
-    /// The digest of the image and, if it is from a multi-platform index, that of the index.
+    /// The image's digest, plus the digest of its multi-platform index if it has one.
     pub digests: Vec<String>,
-    /// Seconds since 1970 when it came into the cluster.
+    /// When the image was added to the cluster, in Unix seconds.
     pub created_unix_s: u64,
 }
 
@@ -274,27 +278,27 @@ pub struct NodeObservation {
     pub addresses: Vec<SocketAddr>,
 }
 
-/// The tasks of one agent, complete or as a difference.
+/// The tasks assigned to an agent, as a full set or a delta.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentSet {
-    /// Log index at which this set was computed. An agent refuses an older set.
+    /// Log index at which this set was computed. An agent rejects a set older than its current one.
     pub generation: u64,
-    /// `None`: `put` is the complete set. Otherwise `put` is the difference to that generation.
+    /// The generation that this delta applies to, or `None` if `put` is the full set.
     pub base: Option<u64>,
     pub put: Vec<Assignment>,
-    /// Tasks the cluster no longer knows (their end is committed).
+    /// Tasks that the cluster no longer tracks, because their termination is committed.
     pub remove: Vec<TaskId>,
-    /// Values of the secrets that `put` uses, each once; a missing entry means that the cluster
-    /// does not have the secret.
+    /// Deduplicated values of the secrets that `put` uses. A missing entry means that the secret
+    /// does not exist.
     #[serde(default)]
     pub secrets: BTreeMap<String, Secret>,
-    /// The sequence of the last committed report of each task in `put` that has one. An agent that
-    /// has lost its ledger continues from there.
+    /// The sequence number of the last committed status update for each task in `put` that has one.
+    /// An agent that has lost its ledger resumes from these numbers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reported: BTreeMap<TaskId, u32>,
 }
 
-/// Identifies one report of one task.
+/// Identifies one status update of a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StatusKey {
     pub task_id: TaskId,
@@ -304,44 +308,44 @@ pub struct StatusKey {
 /// First frame of a stream that the master opens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamRequest {
-    /// After the reply: raw bytes of the log until the end (or for ever with `follow`, until the
-    /// task's files are gone or the reader stops).
+    /// The reply is followed by the raw log bytes. With `follow`, streaming continues until the
+    /// task's files are removed or the reader disconnects.
     Logs {
         task_id: TaskId,
         stderr: bool,
         follow: bool,
-        /// Only the last this many lines; `None` = all available lines.
+        /// Number of trailing lines to return. `None` returns all available lines.
         tail_lines: Option<u32>,
     },
-    /// After the reply: [`ExecInput`] frames from the master, [`ExecOutput`] frames back.
+    /// After the reply, the master sends [`ExecInput`] frames and the agent sends [`ExecOutput`]
+    /// frames.
     Exec { task_id: TaskId, command: Vec<String>, tty: bool, rows: u16, columns: u16 },
-    /// After the reply: raw bytes of an archive from the master until it finishes its side; the
-    /// agent sends [`LoadProgress`] frames, the last of which is `Done` or `Failures`.
+    /// After the reply, the master sends the raw archive and closes its side of the stream. The
+    /// agent sends [`LoadProgress`] frames, ending with `Done` or `Failed`.
     LoadImage,
     /// The reply is followed by one `Vec<ImageSummary>` frame.
     ListImages,
     /// The reply is followed by one `Vec<VolumeSummary>` frame.
     ListVolumes,
-    /// Check whether another node can be reached; the reply is followed by one `net::Probed` frame.
+    /// Checks whether another node is reachable. The reply is followed by one `net::Probed` frame.
     Probe(NodeObservation),
     /// A request about the system image from which the node runs; the reply is followed by one
     /// [`OsReply`] frame.
     Os(OsRequest),
-    /// As [`StreamRequest::LoadImage`], with an update file for the node's spare slot.
+    /// Like [`StreamRequest::LoadImage`], but uploads an OS update to the node's spare slot.
     StageOs,
-    /// As [`StreamRequest::LoadImage`], with names for images that have none in their archive: one
-    /// from the user, and one from the archive's file name. Older agents do not support this
-    /// request.
+    /// Like [`StreamRequest::LoadImage`], with fallback names for unnamed images: `name` from the
+    /// user and `file` from the archive's file name. Older agents do not support this request.
     LoadNamed { name: Option<String>, file: Option<String> },
-    /// Remove images by their names; the reply is followed by one `Vec<String>` frame with the
-    /// names that existed. Older agents do not support this request.
+    /// Removes images by reference. The reply is followed by one `Vec<String>` frame with the
+    /// references that existed. Older agents do not support this request.
     RemoveImages { references: Vec<String> },
     /// The reply is followed by one `UsageReport` frame. Older agents do not support this request.
     Measure,
     /// The reply is followed by one `Vec<UsageStep>` frame for an app or the node, newest step
     /// first. Older agents do not support this request.
     Usage { app: Option<AppId>, span: Span },
-    /// Fetch a loaded image from other nodes; the reply is sent when that has ended. Older agents do
+    /// Fetches a loaded image from peers, and replies when the fetch has finished. Older agents do
     /// not support this request.
     FetchImage { reference: String, digests: Vec<String> },
 }
@@ -350,15 +354,15 @@ pub enum StreamRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OsRequest {
     Slots,
-    /// Boot the spare slot, once. `alone`: no client will confirm the new slot, so the node does
-    /// that itself once it is connected to its cluster. Then it takes tasks again, unless its owner
-    /// has `drained` it.
+    /// Boots the spare slot once. If `alone` is set, no client will confirm the new slot, so the
+    /// node confirms it after reconnecting to the cluster. The node then accepts tasks again,
+    /// unless an operator had `drained` it.
     Try {
         alone: bool,
         #[serde(default)]
         drained: bool,
     },
-    /// Keep the running slot.
+    /// Makes the running slot the default.
     Confirm,
 }
 
@@ -366,7 +370,7 @@ pub enum OsRequest {
 pub enum OsReply {
     Done,
     Slots(OsSlots),
-    /// The reason for a refusal.
+    /// The request was rejected for this reason.
     Refused(String),
 }
 
@@ -392,7 +396,7 @@ pub struct OsSlots {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamReply {
     Ready,
-    /// No such task or image here.
+    /// The task or image does not exist on this node.
     NotFound(String),
     Failed(String),
 }
@@ -418,7 +422,7 @@ pub enum ExecOutput {
 pub enum LoadProgress {
     /// Bytes of the archive read so far.
     Read(u64),
-    /// One line for the user on what is being unpacked.
+    /// A user-facing progress message about unpacking.
     Note(String),
     Done(Vec<ImageSummary>),
     Failed(String),
@@ -428,7 +432,7 @@ pub enum LoadProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeSummary {
     pub id: VolumeId,
-    /// The size of its files on disk.
+    /// Disk usage of the volume's files.
     pub size_bytes: u64,
 }
 
@@ -443,8 +447,8 @@ pub struct ImageSummary {
     pub platform: String,
     /// Unpacked bytes on disk (layers shared with other images counted in full).
     pub size_bytes: u64,
-    /// Seconds since 1970 when it was loaded or pulled, here or at the node from which it was
-    /// fetched.
+    /// When the image was loaded or pulled, in Unix seconds. Images fetched from a peer keep the
+    /// peer's timestamp.
     pub created_unix_s: u64,
 }
 
@@ -490,7 +494,7 @@ mod tests {
             assert_eq!(held, table);
             last = Some(table);
         }
-        // One app with five tasks changes: that is all each agent gets.
+        // When one app with five tasks changes, each agent receives only that app.
         let before = table(1000, 5, 31_000);
         let mut after = before.clone();
         let changed = table(1, 5, 31_001).services[&AppId::new("/a0")].clone();

@@ -18,9 +18,9 @@ use bramble_core::model::HostAlert;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Value of the `Upgrade` header of an exec request. After the 101 both directions carry frames
-/// of [`crate::codec`]: [`crate::message::ExecInput`] up, [`crate::message::ExecOutput`] down.
-/// Closing either direction ends the session.
+/// Value of the `Upgrade` header of an exec request. After the 101 response, the client sends
+/// [`crate::message::ExecInput`] and the server sends [`crate::message::ExecOutput`], as
+/// [`crate::codec`] frames. Closing either direction terminates the session.
 pub const EXEC_UPGRADE: &str = "bramble-exec/1";
 
 /// `GET /v1/bramble/status`.
@@ -42,7 +42,7 @@ pub struct Status {
     pub apps: u64,
     #[serde(default)]
     pub pods: u64,
-    /// Tasks that have not ended.
+    /// Number of non-terminal tasks.
     pub tasks: u64,
     pub deployments: u64,
     /// Set if this node may no longer take part in the cluster, with instructions for the user.
@@ -72,7 +72,8 @@ impl AlertView {
     /// The kind of [`AlertView::no_quorum`].
     pub const NO_QUORUM: &str = "no-quorum";
 
-    /// The alert for a cluster without a leader; `absence` says which masters respond.
+    /// Builds the alert for a cluster without a leader. `absence` describes which masters are
+    /// reachable.
     pub fn no_quorum(absence: &str) -> Self {
         Self {
             kind: Self::NO_QUORUM.into(),
@@ -124,25 +125,25 @@ pub struct AgentView {
     /// Whether the responding master has a session with the agent.
     pub connected: bool,
     pub total: Amounts,
-    /// The resources of tasks that have not ended.
+    /// Resources allocated to non-terminal tasks.
     pub used: Amounts,
-    /// Tasks that have not ended.
+    /// Number of non-terminal tasks.
     pub tasks: u64,
     /// Host ports that the agent offers, as inclusive ranges.
     pub ports: Vec<(u16, u16)>,
-    /// As the agent reports them, with the changes of users.
+    /// The attributes that the agent reports, with user overrides applied.
     pub attributes: BTreeMap<String, String>,
-    /// The roles that the agent offers resources to; `*` = all.
+    /// The roles that the agent offers resources to. `*` means all roles.
     #[serde(default)]
     pub roles: Vec<String>,
-    /// `draining` while tasks are left that have to move away, `drained` after that; absent if the
-    /// agent is not drained.
+    /// `draining` while tasks remain to be migrated, then `drained`. Absent if no drain was
+    /// requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<String>,
     /// Hardware readings; absent until the responding master has a report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<HardwareView>,
-    /// Devices that tasks can ask for by the label `BRAMBLE_DEVICES`.
+    /// Devices that tasks can request with the `BRAMBLE_DEVICES` label.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceView>,
     /// Service ports that the node cannot serve because other processes or tasks use them.
@@ -153,7 +154,7 @@ pub struct AgentView {
 /// Response to `GET /v1/bramble/history/{app}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppHistory {
-    /// The latest one first.
+    /// Newest first.
     pub changes: Vec<AppChange>,
 }
 
@@ -217,10 +218,10 @@ pub struct HostCertificate {
     pub host: String,
     /// `secret`, `acme` or `cluster`.
     pub origin: String,
-    /// Name of the secret, for that origin.
+    /// Name of the secret, if `origin` is `secret`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    /// Absent if it cannot be read.
+    /// Absent if the certificate cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<String>,
     /// Why the ACME server has not issued a certificate yet.
@@ -235,22 +236,22 @@ pub struct HardwareView {
     /// Whole degrees Celsius.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub temperature: Option<i32>,
-    /// `never`, `earlier` (since the machine started) or `now`.
+    /// `never`, `earlier` (since the host booted) or `now`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undervoltage: Option<String>,
-    /// The same values: whether the CPU is slowed down because of heat or low voltage.
+    /// Whether the CPU is throttled because of heat or low voltage. Same values as `undervoltage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub throttled: Option<String>,
     /// Percentage of the SD card's lifetime used, as estimated by the card.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_wear: Option<u8>,
-    /// GiB written to its disks since it started.
+    /// GiB written to the node's disks since boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written_gib: Option<u64>,
-    /// Bytes of a memory page.
+    /// Memory page size in bytes.
     pub page_size: u64,
-    /// Whether the memory limits of tasks are enforced; if not, the kernel runs without its memory
-    /// controller.
+    /// Whether task memory limits are enforced. False if the kernel's memory cgroup controller is
+    /// disabled.
     pub memory_limits: bool,
     /// Free MiB on the node's data disk; present only when space is low.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -264,11 +265,11 @@ pub struct HardwareView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DeviceView {
-    /// The ids by which apps may ask for it.
+    /// The IDs by which apps can request the device.
     pub ids: Vec<String>,
-    /// Whether several tasks may use it at the same time.
+    /// Whether several tasks may use the device at the same time.
     pub shared: bool,
-    /// Tasks that have it.
+    /// Tasks that the device is assigned to.
     #[serde(default)]
     pub tasks: Vec<String>,
 }
@@ -284,34 +285,34 @@ pub struct DrainView {
     /// When draining began.
     #[serde(default)]
     pub since: Option<String>,
-    /// Tasks that are left.
+    /// Tasks still on the agent.
     pub tasks: Vec<DrainTask>,
 }
 
-/// A task that is left on an agent, and why.
+/// A task that is still on a draining agent, with the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainTask {
     pub id: String,
     pub app: String,
-    /// Whether the task leaves without any action by a user; if not, `message` says why.
+    /// Whether the task will leave the agent without user action. If not, `message` explains why.
     pub goes: bool,
     pub message: String,
 }
 
-/// Body of `PATCH /v1/bramble/agents/{agent}`: values that are not named stay.
+/// Body of `PATCH /v1/bramble/agents/{agent}`. Omitted values are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentPatch {
     /// `null` removes an attribute.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, Option<String>>,
-    /// Empty: offer resources to all roles.
+    /// An empty list offers resources to all roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
 }
 
-/// Cores, MiB, MiB, whole GPUs.
+/// Resource amounts: `cpus` in cores, `mem` and `disk` in MiB, and whole `gpus`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Amounts {
     pub cpus: f64,
@@ -328,24 +329,24 @@ pub struct ImageView {
     pub digest: String,
     pub platform: String,
     pub size_bytes: u64,
-    /// Seconds since 1970; the oldest time among its agents.
+    /// The earliest creation time on any agent, in Unix seconds.
     pub created_unix_s: u64,
-    /// Ids of the agents that have it.
+    /// IDs of the agents that have the image.
     pub agents: Vec<String>,
 }
 
-/// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failures` or
+/// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failed` or
 /// `Lost`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LoadLine {
     /// Bytes of the archive that the slowest agent has read.
     Read(u64),
-    /// One line for the user.
+    /// A user-facing progress message.
     Note(String),
     Done(Vec<ImageView>),
     Failed(String),
-    /// An agent was lost during the upload; it may work another time.
+    /// An agent disconnected during the upload. A retry may succeed.
     Lost(String),
 }
 
@@ -361,14 +362,14 @@ pub struct LocalNode {
     pub uptime_seconds: Option<u64>,
 }
 
-/// One item of `GET /v1/bramble/os`: the system image of a node's machine.
+/// One item of `GET /v1/bramble/os`: the system image that a node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OsView {
     /// For a node without an agent, the node's own id.
     pub agent_id: String,
     pub host: String,
-    /// Whether the node is only a master: it has no agent that could be drained.
+    /// Whether the node is a master without an agent, and so has nothing to drain.
     #[serde(default)]
     pub master_only: bool,
     /// `None` if the node did not report its slots.
@@ -386,14 +387,15 @@ pub struct VolumeView {
     pub id: String,
     pub agent_id: String,
     pub host: String,
-    /// `None`: it belongs to no app.
+    /// `None` if the volume belongs to no app.
     pub app: Option<String>,
     pub state: VolumeState,
-    /// The size that is reserved for it; nothing prevents a task from writing more.
+    /// The reserved size. It is not enforced, so a task can write more.
     pub reserved_bytes: u64,
-    /// The size of its files; `None` while its agent is unreachable.
+    /// Size of the volume's files. `None` while its agent is unreachable.
     pub used_bytes: Option<u64>,
-    /// For a removed app: when its data is removed too, unless the app is created again.
+    /// If the app was deleted, the time at which the data will be removed unless the app is
+    /// recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_until: Option<String>,
 }
@@ -401,13 +403,13 @@ pub struct VolumeView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum VolumeState {
-    /// Its instance runs, or is to run.
+    /// The volume's instance is running or should be running.
     Used,
-    /// Its instance is parked until the app is scaled up or created again.
+    /// The volume is retained until the app is scaled up or recreated.
     Kept,
-    /// Its data is being removed.
+    /// The volume's data is being removed.
     GivenUp,
-    /// No instance uses it.
+    /// No instance uses the volume.
     LeftOver,
 }
 
@@ -417,17 +419,17 @@ pub enum VolumeState {
 pub struct MasterView {
     pub id: String,
     pub name: String,
-    /// `voter`, `learner` or `outside` (admitted, not yet in the log's membership).
+    /// `voter`, `learner` or `outside` (admitted, but not yet a Raft member).
     pub standing: String,
     pub leader: bool,
     /// Whether this is the responding master.
     pub answers: bool,
-    /// Seconds since the responding master last heard from it; `None` if never, or if it is the
-    /// responding master.
+    /// Seconds since the responding master last had contact with this master. `None` if it never
+    /// had, or if this is the responding master.
     pub heard_seconds_ago: Option<u64>,
-    /// How many entries it is behind; only the leader knows that.
+    /// Replication lag in log entries. Known only to the leader.
     pub lag: Option<u64>,
-    /// Its last known addresses, the best first.
+    /// Last known addresses, in order of preference.
     pub addresses: Vec<String>,
     /// Other masters or agents of the same name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -440,9 +442,9 @@ pub struct MasterView {
 pub struct RemovedNode {
     pub id: String,
     pub name: String,
-    /// Whether it was a master: then the CA and the data key are being replaced.
+    /// Whether the node was a master. If so, the CA and the data key are being rotated.
     pub master: bool,
-    /// Number of its tasks, which are replaced on other agents.
+    /// Number of tasks on the node. They are rescheduled on other agents.
     pub tasks: u64,
 }
 
@@ -463,17 +465,17 @@ pub struct Secrets {
 #[serde(rename_all = "camelCase")]
 pub struct SecretView {
     pub name: String,
-    /// The number of values that it has had, from 1.
+    /// Starts at 1 and increases with each new value.
     pub version: u64,
     /// `2015-02-05T11:45:31.026Z`.
     pub created_at: String,
     pub changed_at: String,
-    /// Apps whose definition uses it.
+    /// Apps that reference the secret.
     pub apps: Vec<String>,
-    /// Jobs whose definition uses it.
+    /// Jobs that reference the secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<String>,
-    /// Whether the cluster itself uses it.
+    /// Whether the cluster itself uses the secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
 }
@@ -487,7 +489,7 @@ pub struct DeploymentView {
     /// Counted from 1; 0 if there are no steps.
     pub current_step: u32,
     pub total_steps: u32,
-    /// Whether a user has to promote or withdraw it.
+    /// Whether the deployment is waiting for a user to promote it or roll it back.
     pub waiting: bool,
     /// The deployment that this one rolls back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -531,7 +533,7 @@ pub struct InstanceSetView {
     pub instances: u32,
     /// Running, healthy and ready, according to the app's checks.
     pub ready: u32,
-    /// Whether these instances may get requests to the app.
+    /// Whether these instances may receive the app's traffic.
     pub live: bool,
 }
 

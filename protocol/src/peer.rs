@@ -1,25 +1,25 @@
-//! Frames between any two nodes, over separate links (`bramble_net::Alpn::Peer`).
+//! Frames between any two nodes, over dedicated connections (`bramble_net::Alpn::Peer`).
 //!
-//! The requesting node opens a bidirectional stream for each request: it sends one [`PeerRequest`]
-//! frame, gets one [`PeerReply`] frame, then the data described at each request. Requests are
-//! identified by name: a node answers an unknown one with [`PeerReply::NotUnderstood`].
+//! The client opens a bidirectional stream per request. It sends one [`PeerRequest`] frame and
+//! receives one [`PeerReply`] frame, followed by any request-specific data. Requests are identified
+//! by name, and a node responds to unknown requests with [`PeerReply::NotUnderstood`].
 
 use crate::message::StreamRequest;
 use serde::{Deserialize, Serialize};
 
-/// Largest frame of a request in bytes: an image's reference, at most.
+/// Maximum size of a request frame in bytes. The largest payload is an image reference.
 pub const PEER_REQUEST_BYTES_MAX: usize = 4 * 1024;
-/// Largest frame of a reply in bytes: an image of 256 layers takes a quarter.
+/// Maximum size of a reply frame in bytes. An image with 256 layers needs a quarter of this.
 pub const PEER_REPLY_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
-    /// Ask for the parts of an image; answered by [`PeerReply::Image`].
+    /// Requests the list of an image's blobs. The response is [`PeerReply::Image`].
     Image {
-        /// Normalised, with a tag or a digest.
+        /// The normalised image reference, with a tag or a digest.
         reference: String,
     },
-    /// After [`PeerReply::Blob`]: raw bytes from the offset to the blob's end.
+    /// Requests a blob. [`PeerReply::Blob`] is followed by the raw bytes from `offset` to the end.
     Blob {
         /// `sha256:...`
         digest: String,
@@ -39,7 +39,7 @@ pub enum PeerReply {
         /// The size of the whole blob, in bytes.
         size: u64,
     },
-    /// No such image or blob here, or not all of it.
+    /// The image or blob is missing or incomplete on this node.
     NotHeld,
     /// Too many requests are being served.
     Busy,
@@ -52,17 +52,17 @@ pub enum PeerReply {
 pub struct PeerImage {
     /// The responding node's display name.
     pub node_name: String,
-    /// The node's platform, as `linux/arm64`.
+    /// The node's platform, such as `linux/arm64`.
     pub host: String,
     pub config: PeerBlob,
-    /// `None` for images that are named by their configuration (archives of `docker save`).
+    /// `None` for images from `docker save` archives, which are identified by their config digest.
     pub manifest: Option<PeerBlob>,
-    /// The multi-platform index from which the manifest comes.
+    /// The multi-platform index from which the manifest was selected.
     pub index: Option<PeerBlob>,
     /// Bottom first.
     pub layers: Vec<PeerLayer>,
-    /// Seconds since 1970 when the image came into the cluster; if a reference matches two images,
-    /// the later one is used.
+    /// When the image was added to the cluster, in Unix seconds. If a reference matches two images,
+    /// the newer image wins.
     pub created_unix_s: u64,
 }
 
@@ -77,6 +77,6 @@ pub struct PeerBlob {
 pub struct PeerLayer {
     /// Digest of the unpacked layer.
     pub diff_id: String,
-    /// The layer in the form in which it is transferred.
+    /// The blob in which the layer is transferred.
     pub blob: PeerBlob,
 }

@@ -1,12 +1,13 @@
-//! An unencrypted value, between the process that decrypted it and the one that needs it.
+//! A plaintext secret in transit from the process that decrypted it to the process that uses it.
 //!
-//! Only the codec can write it, for processes that may know it. It must never be stored or shown.
+//! Only the codec can serialize a secret, for sending to authorized processes. A secret must never
+//! be stored or displayed.
 
 use bramble_core::model::bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Largest value of a secret in bytes.
+/// Maximum size of a secret in bytes.
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 
 /// Bytes that never appear in a log.
@@ -18,22 +19,21 @@ impl Secret {
         Self(bytes)
     }
 
-    /// The value itself. The caller is responsible for what happens to it.
+    /// Returns the plaintext. The caller is responsible for not leaking it.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
 }
 
 impl fmt::Debug for Secret {
-    /// Shows nothing, not even the size.
+    /// Hides both the value and its size.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(hidden)")
     }
 }
 
 impl Drop for Secret {
-    /// Overwrite the value in memory before it is freed; copies made by libraries are not
-    /// overwritten.
+    /// Zeroes the value before it is freed. Copies made by libraries are not zeroed.
     fn drop(&mut self) {
         self.0.fill(0);
         // Otherwise the compiler may remove the write, because the zeros are never read.

@@ -1,11 +1,11 @@
-//! Timestamps in Marathon's form: UTC, three fraction digits, `Z`.
+//! Timestamps in Marathon's format: UTC with millisecond precision and a `Z` suffix.
 
 use bramble_core::model::Time;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{OffsetDateTime, UtcOffset};
 
-/// Write `2016-01-02T03:04:05.678Z`.
+/// Formats a time as `2016-01-02T03:04:05.678Z`.
 pub fn format(time: Time) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
@@ -14,7 +14,7 @@ pub fn format(time: Time) -> String {
     moment.format(&form).unwrap_or_default()
 }
 
-/// Read any RFC 3339 timestamp with offset; `None` if the text is not one.
+/// Parses an RFC 3339 timestamp with any offset. Returns `None` if the text is invalid.
 pub fn parse(text: &str) -> Option<Time> {
     let moment = OffsetDateTime::parse(text, &Rfc3339).ok()?.to_offset(UtcOffset::UTC);
     u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok().map(Time)

@@ -45,7 +45,7 @@ pub struct TaskUsage {
     pub memory_bytes: u64,
 }
 
-/// The requests to one app.
+/// Request statistics for one app.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppTraffic {
     pub requests: u64,

@@ -5,7 +5,7 @@ use crate::texts::Texts;
 use crate::{ClusterSnapshot, Request, View, alerts, pager};
 use bramble_core::model::{AppId, AppRecord, Goal, Instance, Role, State, Task, TaskState};
 
-/// Characters of a label that are shown.
+/// Maximum number of characters shown from a label.
 const LABEL_CHARS_MAX: usize = 60;
 
 /// A task status indicator: a colour, plus a symbol and label for users who cannot see colour.

@@ -6,7 +6,7 @@ use crate::html::{Text, add};
 const WIDTH: u64 = 300;
 const HEIGHT: u64 = 60;
 
-/// Values over time: seconds since 1970, and the value.
+/// A time series of (Unix seconds, value) points.
 pub struct Line<'a> {
     pub name: &'a str,
     pub points: &'a [(u64, f64)],

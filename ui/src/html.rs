@@ -122,7 +122,7 @@ impl Display for Form<'_> {
     }
 }
 
-/// A field for text, with its label.
+/// A labelled text input.
 pub struct Field<'a> {
     pub label: &'a str,
     pub name: &'a str,

@@ -7,7 +7,7 @@ use bramble_core::model::Role;
 use bramble_protocol::native::ImageView;
 use std::collections::BTreeMap;
 
-/// Characters of a digest that are shown.
+/// Number of characters shown from a digest.
 const DIGEST_CHARS: usize = 19;
 
 pub fn view(request: Request<'_>) -> View {

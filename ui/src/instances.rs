@@ -112,8 +112,8 @@ fn runs_before(task: &TaskId) -> u32 {
     number.unwrap_or(1).saturating_sub(1)
 }
 
-/// Renders the tasks that exited unexpectedly, with their last output. The section is expanded
-/// unless the app `runs`.
+/// Renders the tasks that exited unexpectedly, with their last output. The section starts expanded
+/// unless `runs` indicates that the app is running.
 pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
     if record.ends.is_empty() {
         return String::new();

@@ -14,7 +14,7 @@ const HEIGHT: usize = 34;
 const GAP: usize = 60;
 /// Top margin for edges that are routed above other jobs.
 const TOP_MARGIN: usize = 26;
-/// Characters of a name that fit.
+/// Maximum number of characters of a job name that fit in a box.
 const NAME_CHARS: usize = 22;
 
 /// Renders the matching jobs that have parents or children. Returns an empty string if there are
@@ -50,7 +50,7 @@ pub fn render(seen: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>
         let (x, y, to_y) = (x + WIDTH, y + HEIGHT / 2, to_y + HEIGHT / 2);
         let bend = GAP / 2;
         let (from, to) = (x + bend, to_x - bend.min(*to_x));
-        // A line to a later column passes above the jobs between.
+        // An edge that skips columns is routed above the jobs in between.
         let pass = match to_x - x.min(*to_x) > GAP {
             true => y.min(to_y).saturating_sub(HEIGHT / 2 + TOP_MARGIN / 2),
             false => y,

@@ -7,7 +7,7 @@ use bramble_core::model::{JobRecord, Outcome, Role, Trigger};
 use bramble_protocol::chronos::schedule;
 use std::sync::Arc;
 
-/// Characters of a command that are shown.
+/// Maximum number of characters shown from a command.
 const COMMAND_CHARS_MAX: usize = 60;
 
 pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {

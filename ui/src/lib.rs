@@ -74,7 +74,7 @@ pub struct Request<'a> {
     pub search: &'a str,
     /// Page number in a long list, starting at 1.
     pub page: usize,
-    /// The name by which the browser reached the cluster, without a port.
+    /// The host name that the browser used to reach the cluster, without the port.
     pub host: &'a str,
     pub texts: &'static Texts,
     /// `None` for a local user on the node, who has all permissions.

@@ -5,7 +5,6 @@ use crate::Request;
 use crate::html::{Text, UrlPart, add};
 use bramble_core::model::AppRecord;
 
-/// Rows of a page.
 const ROWS_PER_PAGE: usize = 100;
 
 /// Returns the rows of the requested page and the navigation links.

@@ -1,4 +1,4 @@
-//! Secrets: their names, never their values.
+//! Secrets page. Shows the names of secrets but never their values.
 
 use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
 use crate::{ClusterSnapshot, Request, View};

@@ -1,4 +1,4 @@
-//! Users and their tokens, the masters, and a backup.
+//! Settings page: users, tokens, masters and backups.
 
 use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
 use crate::{ClusterSnapshot, Request, View};
@@ -76,7 +76,7 @@ fn new_password(request: Request<'_>) -> Field<'_> {
     Field { label: request.texts.new_password, name: "password", attributes: NEW_PASSWORD }
 }
 
-/// A user's tokens, each with a button that removes it below the API path `owner`.
+/// Renders a user's tokens, each with a delete button. `owner` is the user's API path.
 fn tokens(request: Request<'_>, owner: &str, user: &User) -> String {
     let mut html = String::new();
     for (token, record) in &user.tokens {

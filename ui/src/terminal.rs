@@ -1,4 +1,4 @@
-//! A terminal in a task.
+//! A browser terminal for running commands in a task.
 
 use crate::html::{Text, UrlPart, add};
 use crate::{Request, View};

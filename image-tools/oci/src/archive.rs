@@ -79,8 +79,8 @@ pub enum ArchiveError {
 pub struct Naming {
     /// User-supplied name for the archive's only image, or its only unnamed image.
     pub name: Option<ImageReference>,
-    /// Name of the archive's file without its extensions: most tools write only a tag into a
-    /// layout.
+    /// The archive's file name without extensions. Needed because most tools write only a tag into
+    /// an OCI layout.
     pub file: Option<String>,
 }
 
@@ -94,12 +94,12 @@ impl Naming {
     }
 }
 
-/// Loads all images of an archive, or none; blocks until they are on disk.
+/// Loads all images of an archive atomically, and blocks until they are on disk.
 ///
-/// `progress` gets one line per step. Use this on a thread that may block.
+/// Calls `progress` with one line per step. Must run on a thread that may block.
 ///
 /// # Errors
-/// The error names what is wrong; then the store is unchanged.
+/// The archive is invalid or cannot be stored. The store is left unchanged.
 pub fn load_archive(
     store: &Arc<Store>,
     reader: impl Read + Send + 'static,
@@ -132,7 +132,7 @@ fn find_in_both_formats(
     archive: &Archive,
     host: &Platform,
 ) -> Result<Vec<ArchiveImage>, ArchiveError> {
-    // If the layout is incomplete, the list that `docker load` uses is used.
+    // If the OCI layout is incomplete, fall back to `manifest.json`, as read by `docker load`.
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
     let mut found = Vec::new();
     for mut image in docker_save::find(archive)? {
@@ -175,11 +175,10 @@ fn apply_naming(
     Ok(found)
 }
 
-/// Reads an archive to its end, to check that it is complete and contains images. The images
-/// themselves are not checked.
+/// Reads a whole archive to check that it is complete and lists images. Does not verify the images.
 ///
 /// # Errors
-/// It is incomplete, or contains no images.
+/// The archive is truncated or contains no images.
 pub fn check_archive(reader: impl Read + Send + 'static) -> Result<(), ArchiveError> {
     let mut tar = TarStream::new(decompressed_any(reader).map_err(ArchiveError::Decompress)?);
     let mut lists = false;
@@ -193,7 +192,7 @@ pub fn check_archive(reader: impl Read + Send + 'static) -> Result<(), ArchiveEr
     if lists { Ok(()) } else { Err(ArchiveError::NotImages) }
 }
 
-/// Whether a list of images, in either form, is not empty.
+/// Whether a `manifest.json` or `index.json` lists at least one image.
 fn lists_images(list: &serde_json::Value) -> bool {
     let images = list.as_array().or_else(|| list.get("manifests")?.as_array());
     images.is_some_and(|images| !images.is_empty())
@@ -201,14 +200,14 @@ fn lists_images(list: &serde_json::Value) -> bool {
 
 /// An image listed in an archive, with its members verified.
 pub(super) struct ArchiveImage {
-    /// Empty if the archive has no complete name for it.
+    /// Empty if the archive has no full name for the image.
     pub names: Vec<ImageReference>,
     pub digest: Digest,
     pub index_digest: Option<Digest>,
     pub config: Staged,
-    /// Manifests and indexes, kept as blobs.
+    /// Manifests and indexes, which are stored as blobs.
     pub documents: Vec<Staged>,
-    /// From the lowest to the top one.
+    /// Bottom layer first.
     pub layers: Vec<Staged>,
 }
 
@@ -267,7 +266,7 @@ impl Archive {
         }
     }
 
-    /// Reads to the end of the stream, where a compressed one has its checksum.
+    /// Reads the rest of the stream, so that the trailing checksum of compressed data is verified.
     fn drain(&self, mut reader: impl Read, buffer: &mut [u8]) -> Result<(), ArchiveError> {
         loop {
             match reader.read(buffer) {
@@ -320,7 +319,8 @@ impl Archive {
         Ok(std::fs::read(&path).map_err(failed("failed to read", &path))?)
     }
 
-    /// The present path of a file's content: an earlier image may have moved it to the blobs.
+    /// Returns the current path of a staged file. Installing an earlier image may have moved it
+    /// into the blob store.
     fn content(&self, staged: &Staged) -> PathBuf {
         if staged.path.exists() {
             return staged.path.clone();
@@ -407,7 +407,8 @@ fn member_name(path: &[u8], entry: &Entry) -> Result<String, ArchiveError> {
     Ok(join(&names).to_string_lossy().into_owned())
 }
 
-/// Targets of symbolic links are relative to their directory, those of hard links to the top.
+/// Resolves a link's target. Symlinks are relative to their directory, and hard links to the
+/// archive root.
 fn link_target(name: &str, entry: &Entry) -> Result<String, ArchiveError> {
     if entry.kind == EntryKind::Hardlink {
         return member_name(&entry.link, entry);
@@ -417,7 +418,8 @@ fn link_target(name: &str, entry: &Entry) -> Result<String, ArchiveError> {
     member_name(&target, entry)
 }
 
-/// A file under `blobs/sha256/` must have the digest in its name, even if it is not needed.
+/// Checks that a file under `blobs/sha256/` matches the digest in its name, even if no image uses
+/// the file.
 fn check_blob_name(name: &str, staged: &Staged) -> Result<(), StoreError> {
     let Some(hex) = name.strip_prefix("blobs/sha256/") else { return Ok(()) };
     match Digest::from_hex(hex) {

@@ -1,15 +1,16 @@
-//! The disk space that one load, pull or fetch may use, as protection against decompression bombs.
+//! Limits the disk space that one load, pull or fetch may use, to protect against decompression
+//! bombs.
 //!
-//! Counts bytes. Reads the free space of the disk only once, when it is created.
+//! A budget reads the free disk space once, when it is created, and then only counts bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum bytes that one load or pull may write, however large the disk is.
 pub(crate) const LOAD_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
-/// Bytes that stay free on the disk, for logs, the ledger and the Raft log.
+/// Bytes reserved on the disk for logs, the ledger and the Raft log.
 const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// Bytes counted for a file besides its content (inode and name), so that empty files count too.
+/// Overhead charged per file for its inode and name, so that empty files also use up the budget.
 const ENTRY_BYTES: u64 = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +23,7 @@ const ENTRY_BYTES: u64 = 1024;
 )]
 pub struct BudgetError {
     pub limit_bytes: u64,
-    /// The directory for the files.
+    /// The destination directory.
     pub dir: PathBuf,
 }
 
@@ -37,19 +38,19 @@ impl Budget {
         Budget { remaining: AtomicU64::new(limit), limit, dir: place.to_owned() }
     }
 
-    /// The free space on the disk of `dir`, without the reserve.
+    /// Creates a budget from the free space on the disk of `dir`, minus the reserve.
     pub(crate) fn from_free_space(dir: &Path) -> std::io::Result<Budget> {
         let disk = rustix::fs::statvfs(dir)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         Ok(Budget::new(free.saturating_sub(DISK_RESERVE_BYTES).min(LOAD_BYTES_MAX), dir))
     }
 
-    /// The number of bytes that was allowed at the start.
+    /// Returns the initial budget in bytes.
     pub(crate) fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Counts bytes before they are written.
+    /// Deducts bytes from the budget. Call this before writing them.
     pub(crate) fn take(&self, bytes: u64) -> Result<(), BudgetError> {
         self.remaining
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))

@@ -21,7 +21,7 @@ pub struct Login {
 }
 
 impl fmt::Debug for Login {
-    /// Leaves the content out, so that no log can contain it.
+    /// Omits the Docker config, so that credentials never reach a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login").field("name", &self.name).finish_non_exhaustive()
     }
@@ -78,8 +78,8 @@ struct AuthEntry {
     registrytoken: String,
 }
 
-/// Finds the credentials for a registry that is known by any of `hosts`: those that came with the
-/// pull, else those in the node's file; without an entry, the pull is anonymous.
+/// Finds the credentials for a registry, matching any of `hosts`. Tries the pull's `login` first,
+/// then the node's file, and falls back to anonymous access.
 pub(crate) fn find(
     login: Option<&Login>,
     path: Option<&Path>,
@@ -106,7 +106,7 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
     };
     let mut auths = serde_json::from_slice::<DockerConfig>(config).map_err(broken)?.auths;
     if auths.is_empty() {
-        // A `.dockercfg`, the format of Docker before 1.7, contains only the registries.
+        // The legacy `.dockercfg` format (Docker before 1.7) lists the registries at the top level.
         auths = serde_json::from_slice(config).unwrap_or_default();
     }
     let entry = auths.iter().find(|(key, _)| hosts.contains(&host_of(key)));
@@ -133,7 +133,8 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
     Ok(RegistryAuth::Basic(user.to_owned(), password.trim_end_matches('\0').to_owned()))
 }
 
-/// Keys are hosts or, for the default registry, a complete URL of its first version.
+/// Extracts the host from a config key. A key is either a host or, for the default registry, the
+/// full URL of its v1 API.
 fn host_of(key: &str) -> &str {
     let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
     rest.split('/').next().unwrap_or(rest)

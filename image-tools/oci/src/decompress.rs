@@ -10,32 +10,32 @@ use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-/// Bytes that are read to recognise the format.
+/// Number of bytes read to detect the format.
 const MAGIC_BYTES: u64 = 6;
-/// Largest zstd window accepted: what the zstd tool itself accepts without `--long`.
+/// Maximum zstd window size. Matches the limit of the `zstd` tool without `--long`.
 const ZSTD_WINDOW_BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// Memory limit for an xz stream: twice what `xz -9` output needs.
+/// Memory limit for an xz stream, twice the amount needed to decompress `xz -9` output.
 const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
-/// Bytes of compressed data that are read at a time.
+/// Size of the read buffer for compressed data.
 const BUFFER_BYTES: usize = 128 * 1024;
 
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-/// Decompresses `reader`, which may be plain, gzip or zstd.
+/// Decompresses `reader`, which may be uncompressed, gzip or zstd.
 ///
 /// # Errors
-/// Other known formats are refused with their name (`Unsupported`), before anything is read.
+/// Other known formats are rejected up front with an `Unsupported` error that names the format.
 pub(crate) fn decompressed<R: Read + Send + 'static>(
     reader: R,
 ) -> io::Result<Box<dyn Read + Send>> {
     open(reader, ExtraFormats::Refused)
 }
 
-/// Like [`decompressed`], but also bzip2 and xz, which users choose for their own files. For image
-/// layers they are not accepted, because the OCI specification does not include them.
+/// Like [`decompressed`], but also accepts bzip2 and xz, for user-supplied files. Image layers
+/// cannot use these formats, because the OCI specification does not include them.
 ///
 /// # Errors
-/// As [`decompressed`].
+/// Same as [`decompressed`].
 pub(crate) fn decompressed_any<R: Read + Send + 'static>(
     reader: R,
 ) -> io::Result<Box<dyn Read + Send>> {
@@ -81,12 +81,12 @@ fn open<R: Read + Send + 'static>(
     }
 }
 
-/// Frames that decoders must skip (RFC 8878, 3.1.2); zstd:chunked layers contain them.
+/// Whether `magic` starts a skippable frame (RFC 8878, 3.1.2), as found in zstd:chunked layers.
 fn is_skippable(magic: &[u8]) -> bool {
     magic.len() >= 4 && magic[0] & 0xf0 == 0x50 && magic[1..4] == [0x2a, 0x4d, 0x18]
 }
 
-/// Reads all frames of a zstd stream; the crate's own reader stops after one.
+/// Reads all frames of a zstd stream. The library's own reader stops after the first frame.
 struct ZstdReader<S> {
     source: S,
     decoder: FrameDecoder,
@@ -100,7 +100,7 @@ impl<S: BufRead> ZstdReader<S> {
         ZstdReader { source, decoder, in_frame: false }
     }
 
-    /// Moves to the next frame with data; `false` at the end of the stream.
+    /// Advances to the next data frame. Returns `false` at the end of the stream.
     fn next_frame(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.reset(&mut self.source) {

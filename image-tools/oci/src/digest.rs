@@ -1,6 +1,6 @@
-//! Content digests: content is trusted only if it has the expected digest.
+//! Content digests. Content is trusted only if it matches the expected digest.
 //!
-//! Owns parsing of `sha256:<hex>` and readers that hash what is read. Never uses files.
+//! Parses `sha256:<hex>` and provides a hashing reader. Does not access the file system.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -8,13 +8,13 @@ use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
 
-/// Hexadecimal digits of a SHA-256.
+/// Length of a hex-encoded SHA-256 hash.
 const HEX_LENGTH: usize = 64;
 
-/// Identifies content by its SHA-256 (OCI image-spec, descriptor, "Digests").
+/// Identifies content by its SHA-256 hash (OCI image-spec, descriptor, "Digests").
 ///
-/// Only SHA-256 is accepted: all registries in use have it as default, and with a single algorithm
-/// the digest can be a file name.
+/// Only SHA-256 is accepted. Every registry in use defaults to it, and a single algorithm lets the
+/// hash serve as a file name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);

@@ -1,9 +1,9 @@
-//! Archives of `docker save`: reads the images in `manifest.json`.
+//! Finds the images in a `docker save` archive through `manifest.json`.
 //!
-//! Works for both layouts, the old `<id>/layer.tar` and the newer `blobs/sha256/<hex>`: the
-//! manifest names the members in both. If an archive is also an OCI layout whose index has the
-//! names, the index is used: it has all platforms, the manifest only that of the machine that saved
-//! the images.
+//! Supports the old `<id>/layer.tar` layout and the newer `blobs/sha256/<hex>` layout, since the
+//! manifest lists member paths in both. If the archive is also an OCI layout whose index has the
+//! image names, the index takes precedence: it lists all platforms, while the manifest lists only
+//! the platform of the host that saved the images.
 
 use super::archive::{Archive, ArchiveError, ArchiveImage};
 use super::digest::Digest;
@@ -52,7 +52,7 @@ fn resolve_image(archive: &Archive, saved: &ManifestEntry) -> Result<ArchiveImag
     })
 }
 
-/// Configurations are named `<digest>.json` or `blobs/sha256/<digest>`.
+/// Extracts the digest from a config path, which is `<digest>.json` or `blobs/sha256/<digest>`.
 fn named_digest(path: &str) -> Option<Digest> {
     let name = path.rsplit('/').next()?;
     Digest::from_hex(name.strip_suffix(".json").unwrap_or(name))

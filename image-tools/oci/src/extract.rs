@@ -21,13 +21,13 @@ use std::time::SystemTime;
 use zip::ZipArchive;
 use zip::result::ZipError;
 
-/// Longest target of a symbolic link in a zip archive (Linux' PATH_MAX).
+/// Maximum length of a symlink target in a zip archive (Linux's `PATH_MAX`).
 const LINK_BYTES_MAX: u64 = 4096;
-/// Permissions that are kept: without set-user-id, set-group-id and sticky bits.
+/// Permission bits to preserve. Excludes setuid, setgid and the sticky bit.
 const MODE_MASK: u32 = 0o777;
 /// Permissions that a directory's owner always gets, so that a sandbox can be removed.
 const MODE_DIRECTORY_MIN: u32 = 0o700;
-/// Permissions of an entry without any.
+/// Default mode for entries that specify no permissions.
 const MODE_DEFAULT: u32 = 0o644;
 
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,8 @@ pub enum ArchiveFormat {
 }
 
 impl ArchiveFormat {
-    /// Whether a file is an archive, by its name (Marathon's list, and plain `.tar`).
+    /// Detects the archive format from a file name. Recognises Marathon's extensions and plain
+    /// `.tar`.
     pub fn of(name: &str) -> Option<ArchiveFormat> {
         const TAR: [&str; 7] = [".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".tar"];
         if name.ends_with(".zip") {
@@ -145,7 +146,7 @@ pub fn place(
     rustix::fs::fchmod(&to, Mode::from_raw_mode(mode)).map_err(|error| failed(error.into()))
 }
 
-/// Bytes that may still be written below `dir`.
+/// Returns the number of bytes that may still be written under `dir`.
 ///
 /// # Errors
 /// The free space cannot be read.
@@ -234,8 +235,8 @@ impl io::Seek for Stoppable {
     }
 }
 
-/// Content of a zip entry, limited to the size in its header, which the budget has counted: the
-/// real content may be larger.
+/// Limits a zip entry to the size declared in its header. The budget is charged for the declared
+/// size, but the actual content may be larger.
 struct SizeLimitedReader<R> {
     left: u64,
     inner: R,

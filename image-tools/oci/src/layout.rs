@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 
 const INDEX: &str = "index.json";
 const LAYOUT_FILE: &str = "oci-layout";
-/// The complete name, written by containerd and buildx; the standard key then has only the tag.
+/// Annotation in which containerd and buildx store the full image name. They put only the tag in
+/// the standard annotation.
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 /// Maximum number of manifests reachable from an index, across all levels.
@@ -29,16 +30,18 @@ struct LayoutFile {
 /// A manifest that could be the image for a name.
 struct Candidate {
     descriptor: Descriptor,
-    /// The outermost index below `index.json` that leads to this manifest, and all documents in
-    /// between.
+    /// The outermost index below `index.json` that references this manifest, directly or through
+    /// the nested indexes in `documents`.
     index_digest: Option<Digest>,
     documents: Vec<Staged>,
 }
 
-/// An image's name; without one, its position in the list, so that such images are not combined.
+/// An image's name. Unnamed images are keyed by their position in the index, so that they are not
+/// merged.
 type Key = Result<ImageReference, usize>;
 
-/// `file` is the name from the archive's own file name, for images that have only a tag.
+/// Finds the images in an OCI layout. `file`, derived from the archive's file name, names images
+/// that have only a tag.
 pub(super) fn find(
     archive: &Archive,
     host: &Platform,
@@ -91,7 +94,7 @@ impl Walk<'_> {
         }
         let own = name_of(entry, self.file)?.map(Ok);
         let name = own.as_ref().unwrap_or(name);
-        // Docker lists all platforms of an image, but saves only those that it has.
+        // Docker lists all platforms of an image, but saves only the ones it has locally.
         if !self.archive.has(&blob_path(&entry.digest)) && entry.platform.is_some() {
             return Ok(());
         }
@@ -143,11 +146,11 @@ fn choose(
     for candidate in &candidates {
         let rank = match &candidate.descriptor.platform {
             Some(platform) => host.rank(&platform.into()),
-            // Many tools write the platform only into the configuration.
+            // Many tools record the platform only in the image config.
             None => host.rank(&configured_platform(archive, candidate, host)?),
         };
-        // A single image is accepted for any platform: some are labelled wrongly, and Docker runs
-        // them too.
+        // A sole candidate is accepted for any platform, as in Docker, because some images are
+        // mislabelled.
         let rank = if only { Some(0) } else { rank };
         if let Some(rank) = rank
             && best.is_none_or(|(least, _)| rank < least)

@@ -1,8 +1,7 @@
-//! Container images: turns a reference or an archive of a user into verified, unpacked layers on
-//! disk for overlayfs.
+//! Pulls and loads container images into verified, unpacked layers for overlayfs.
 //!
-//! Does not depend on clusters, containers or runtimes. [`extract`] puts files and archives of
-//! users into a directory that they cannot leave.
+//! This crate is independent of clusters, containers and runtimes. [`extract`] also writes
+//! user-supplied files and archives into a directory that they cannot escape.
 
 mod archive;
 pub(crate) mod budget;

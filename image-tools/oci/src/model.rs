@@ -1,8 +1,8 @@
-//! JSON documents of images: manifests, indexes, configurations (OCI image-spec and Docker's schema
-//! 2, which are the same in every field that is read here).
+//! Parses image manifests, indexes and configs. OCI image-spec and Docker's schema 2 agree on every
+//! field read here.
 //!
-//! Owns parsing them, and accepts the differences between builders. The documents are not trusted:
-//! digests prove them.
+//! Parsing tolerates the differences between builders. Documents are untrusted until they are
+//! verified by digest.
 
 use super::digest::Digest;
 use super::platform::Platform;
@@ -16,7 +16,7 @@ pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.ma
 
 /// Maximum layers per image. overlayfs allows 500, Docker 127.
 pub(crate) const LAYERS_MAX: usize = 256;
-/// Largest JSON document in bytes; configurations with a long history stay below 100 KiB.
+/// Maximum size of a JSON document in bytes. Even configs with a long history are under 100 KiB.
 pub(crate) const DOCUMENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum nesting depth of indexes.
 pub(crate) const INDEX_DEPTH_MAX: usize = 4;
@@ -86,14 +86,14 @@ impl Descriptor {
         matches!(self.media_type.as_str(), OCI_INDEX | DOCKER_LIST)
     }
 
-    /// Whether this is a signature or provenance, which builders add beside images.
+    /// Whether this is a signature or provenance attestation, which builders list alongside images.
     pub(crate) fn is_attestation(&self) -> bool {
         self.annotations.contains_key("vnd.docker.reference.type")
             || self.platform.as_ref().is_some_and(|p| p.os == "unknown")
     }
 }
 
-/// A manifest or an index, decided by the content.
+/// A manifest or an index, detected from the content.
 #[derive(Debug)]
 pub(crate) enum Document {
     Manifest(Manifest),
@@ -119,7 +119,8 @@ struct RawDocument {
 }
 
 impl Document {
-    /// Distinguishes the two by their fields, because the media type is optional in both.
+    /// Parses a manifest or an index. The kind is detected from the fields, because the media type
+    /// is optional in both.
     pub(crate) fn parse(bytes: &[u8], what: &str) -> Result<Document, DocumentError> {
         let raw: RawDocument = parse(bytes, what)?;
         if raw.schema_version != 2 {
@@ -139,8 +140,8 @@ impl Document {
     }
 }
 
-/// Whether this is a layer: Helm charts, WebAssembly modules and others have manifests of the same
-/// form.
+/// Whether a media type is an image layer. Helm charts, WebAssembly modules and other artifacts use
+/// the same manifest format.
 fn is_layer(media_type: &str) -> bool {
     media_type.is_empty() || media_type.contains(".tar") || media_type.contains("rootfs.diff")
 }
@@ -164,7 +165,7 @@ pub(crate) struct RootFs {
     pub diff_ids: Vec<Digest>,
 }
 
-/// How a container of the image runs by default.
+/// Default settings for containers created from the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RunConfig {
@@ -175,18 +176,18 @@ pub struct RunConfig {
     /// `NAME=value`.
     #[serde(deserialize_with = "nullable")]
     pub env: Vec<String>,
-    /// `user`, `uid`, `user:group` or `uid:gid`; empty = root.
+    /// `user`, `uid`, `user:group` or `uid:gid`. Empty means root.
     #[serde(deserialize_with = "nullable")]
     pub user: String,
-    /// Empty = `/`.
+    /// Empty means `/`.
     #[serde(deserialize_with = "nullable")]
     pub working_dir: String,
-    /// `SIGTERM` or a number; `None` = SIGTERM.
+    /// A signal name such as `SIGTERM`, or a number. Defaults to SIGTERM.
     pub stop_signal: Option<String>,
-    /// Paths that the image wants to keep out of its own layers; the values are empty.
+    /// Paths that the image declares as volumes. The map values are empty.
     #[serde(deserialize_with = "nullable")]
     pub volumes: BTreeMap<String, serde_json::Value>,
-    /// `80/tcp`; the values are empty.
+    /// Ports such as `80/tcp`. The map values are empty.
     #[serde(deserialize_with = "nullable")]
     pub exposed_ports: BTreeMap<String, serde_json::Value>,
     /// Docker's `HEALTHCHECK`, which OCI does not have.
@@ -194,11 +195,11 @@ pub struct RunConfig {
     pub healthcheck: HealthcheckConfig,
 }
 
-/// The command that checks a container's health. Times are in nanoseconds; 0 = not set.
+/// The image's health check. Durations are in nanoseconds, and 0 means unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthcheckConfig {
-    /// `CMD` and arguments, `CMD-SHELL` and a line, or `NONE`; empty = no check.
+    /// `CMD` with arguments, `CMD-SHELL` with a command line, or `NONE`. Empty means no check.
     #[serde(deserialize_with = "nullable")]
     pub test: Vec<String>,
     pub interval: u64,
@@ -207,8 +208,8 @@ pub struct HealthcheckConfig {
 }
 
 impl HealthcheckConfig {
-    /// Whether the image defines no check. The field is then left out, so that the store's index
-    /// has the same content as with earlier releases.
+    /// Whether the image defines no check. The field is then omitted, so that the store's index
+    /// matches the one written by earlier releases.
     fn is_none(&self) -> bool {
         *self == HealthcheckConfig::default()
     }
@@ -224,7 +225,8 @@ impl ConfigFile {
         }
     }
 
-    /// Without a platform, that of the host is used: the oldest builders wrote none.
+    /// Returns the image's platform. Defaults to `host`, because the oldest builders did not record
+    /// a platform.
     pub(crate) fn platform(&self, host: &Platform) -> Platform {
         if self.architecture.is_empty() {
             return host.clone();
@@ -242,10 +244,10 @@ impl ConfigFile {
     }
 }
 
-/// Chooses the entry of an index that fits the machine best; the first one among equals.
+/// Selects the index entry that best matches the host. Ties go to the first entry.
 ///
 /// # Errors
-/// [`DocumentError::NoPlatform`] names the available platforms.
+/// [`DocumentError::NoPlatform`], which lists the available platforms, if no entry matches.
 pub(crate) fn choose<'a>(
     entries: &'a [Descriptor],
     host: &Platform,
@@ -253,7 +255,7 @@ pub(crate) fn choose<'a>(
     let images: Vec<_> = entries.iter().filter(|entry| !entry.is_attestation()).collect();
     let rank = |entry: &Descriptor| match &entry.platform {
         Some(platform) => host.rank(&platform.into()),
-        // An entry without a platform is used only if no other one fits.
+        // An entry without a platform is the last resort.
         None => Some(u32::MAX),
     };
     let ranked = images.iter().filter_map(|entry| rank(entry).map(|rank| (rank, *entry)));

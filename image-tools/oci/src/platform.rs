@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Operating system, processor and its variant in OCI terms (image-spec, "Image Index").
+/// Operating system, CPU architecture and variant (image-spec, "Image Index").
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
     pub os: String,
@@ -36,22 +36,22 @@ impl Platform {
         Platform::new("linux", architecture, variant)
     }
 
-    /// Ranks how well an image for `offered` runs here: lower is better, `None` means not at all.
+    /// Ranks how well an image built for `offered` suits this platform. Lower is better, and `None`
+    /// means incompatible.
     ///
-    /// A compatible older platform is used if there is nothing better: `arm/v6` on v7, `arm` on
-    /// arm64, `386` on amd64.
+    /// Compatible older platforms are fallbacks: `arm/v6` on v7, `arm` on arm64, `386` on amd64.
     pub fn rank(&self, offered: &Platform) -> Option<u32> {
         if offered.os != self.os {
             return None;
         }
         match (self.architecture.as_str(), offered.architecture.as_str()) {
             ("arm", "arm") => arm_rank(arm_level(self)?, offered),
-            // AArch64 kernels run AArch32 programs of every level.
+            // AArch64 kernels run AArch32 binaries of every variant.
             ("arm64", "arm") => arm_rank(8, offered).map(|rank| rank + 10),
             ("arm64", "arm64") => {
                 matches!(offered.variant.as_deref(), None | Some("v8")).then_some(0)
             }
-            // v2 and higher use instructions that some machines lack.
+            // v2 and higher use instructions that some CPUs lack.
             ("amd64", "amd64") => {
                 matches!(offered.variant.as_deref(), None | Some("v1")).then_some(0)
             }
@@ -65,7 +65,7 @@ impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.os, self.architecture)?;
         match &self.variant {
-            // All arm64 machines are v8, so it is left out, as in Docker.
+            // Every arm64 CPU is v8, so the variant is omitted, as in Docker.
             Some(variant) if !(self.architecture == "arm64" && variant == "v8") => {
                 write!(f, "/{variant}")
             }
@@ -74,7 +74,7 @@ impl fmt::Display for Platform {
     }
 }
 
-/// For arm, no variant means v7 (the same as in containerd).
+/// Returns the ARM version number. A missing variant means v7, as in containerd.
 fn arm_level(platform: &Platform) -> Option<u32> {
     match platform.variant.as_deref() {
         None => Some(7),
@@ -86,7 +86,7 @@ fn arm_rank(here: u32, offered: &Platform) -> Option<u32> {
     here.checked_sub(arm_level(offered)?)
 }
 
-/// Reads the variant of a 32-bit ARM machine out of `/proc/cpuinfo`.
+/// Detects the variant of a 32-bit ARM CPU from `/proc/cpuinfo`.
 fn arm_variant(cpuinfo: &str) -> &'static str {
     let field = |name: &str| {
         cpuinfo.lines().find_map(|line| {

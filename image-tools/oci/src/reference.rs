@@ -5,18 +5,18 @@ use super::digest::{Digest, DigestError};
 use std::fmt;
 use std::str::FromStr;
 
-/// Registry of references that name none, as in Docker.
+/// Registry used when a reference does not specify one, as in Docker.
 const DEFAULT_REGISTRY: &str = "docker.io";
-/// Prefix of repositories with a single word in the default registry.
+/// Prefix added to single-component repository names in the default registry.
 const OFFICIAL_PREFIX: &str = "library/";
 const DEFAULT_TAG: &str = "latest";
 /// Maximum combined length of registry and repository in bytes (the limit of Docker's registry).
 const NAME_LENGTH_MAX: usize = 255;
 const TAG_LENGTH_MAX: usize = 128;
 
-/// Names an image at a registry, normalised: `nginx` is `docker.io/library/nginx:latest`.
+/// A normalised image reference. For example, `nginx` becomes `docker.io/library/nginx:latest`.
 ///
-/// With a digest the tag is dropped, because only the digest matters (as in Docker).
+/// As in Docker, the tag is ignored if the reference has a digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ImageReference {
     registry: String,
@@ -61,12 +61,13 @@ pub enum ReferenceError {
 }
 
 impl ImageReference {
-    /// Host, and port if given, as written: `docker.io`, `localhost:5000`.
+    /// Returns the registry host and optional port as written, such as `docker.io` or
+    /// `localhost:5000`.
     pub fn registry(&self) -> &str {
         &self.registry
     }
 
-    /// Path at the registry: `library/nginx`.
+    /// Returns the repository path, such as `library/nginx`.
     pub fn repository(&self) -> &str {
         &self.repository
     }
@@ -85,7 +86,7 @@ impl ImageReference {
         }
     }
 
-    /// Whether registry and repository are the same, so that both name versions of one image.
+    /// Whether both references have the same registry and repository, regardless of tag or digest.
     pub(crate) fn same_repository(&self, other: &ImageReference) -> bool {
         self.registry == other.registry && self.repository == other.repository
     }
@@ -121,7 +122,7 @@ impl FromStr for ImageReference {
                 (rest, Some(parsed))
             }
         };
-        // A colon after the last slash is a tag; before it, a port.
+        // A colon after the last slash introduces a tag. An earlier colon introduces a port.
         let (name, tag) = match rest.rsplit_once(':') {
             Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
             _ => (rest, None),
@@ -214,7 +215,8 @@ fn check_repository(reference: &str, repository: &str) -> Result<(), ReferenceEr
     Ok(())
 }
 
-/// Groups of `a-z0-9` with separators between them; this also keeps `.` and `..` out of paths.
+/// Whether `part` is a valid path component: runs of `a-z0-9` joined by separators. This also rules
+/// out `.` and `..`.
 fn is_component(part: &str) -> bool {
     let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     if !part.starts_with(alphanumeric) || !part.ends_with(alphanumeric) {

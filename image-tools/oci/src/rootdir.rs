@@ -19,8 +19,8 @@ const DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 const IN_ROOT: ResolveFlags = ResolveFlags::IN_ROOT.union(ResolveFlags::NO_MAGICLINKS);
 
-/// Splits a path of an archive into names, without `.`, `..` and empty ones; `None` if the path
-/// leads above the root. A leading `/` means the root.
+/// Splits an archive path into components, resolving `.`, `..` and empty components. Returns `None`
+/// if the path escapes the root. A leading `/` refers to the root.
 pub(crate) fn clean(path: &[u8]) -> Option<Vec<OsString>> {
     let mut names = Vec::new();
     for part in path.split(|byte| *byte == b'/') {
@@ -42,9 +42,10 @@ pub(crate) fn join(names: &[OsString]) -> OsString {
 
 pub(crate) struct RootDir {
     root: OwnedFd,
-    /// The directory used last: archives list the files of one directory one after another.
+    /// The most recently opened directory, cached because archives list a directory's files
+    /// consecutively.
     last: Option<(OsString, Arc<OwnedFd>)>,
-    /// Directories that were created only because the archive has something in them.
+    /// Directories that were created implicitly, as parents of other entries.
     implied: BTreeSet<OsString>,
 }
 
@@ -55,7 +56,7 @@ impl RootDir {
         Ok(RootDir { root, last: None, implied: BTreeSet::new() })
     }
 
-    /// Opens a directory below the root, and follows links within the root.
+    /// Opens a directory under the root, following symlinks within the root.
     pub(crate) fn directory(&mut self, names: &[OsString]) -> io::Result<Arc<OwnedFd>> {
         let path = join(names);
         if let Some((last, fd)) = &self.last
@@ -63,7 +64,8 @@ impl RootDir {
         {
             return Ok(Arc::clone(fd));
         }
-        // Without NOFOLLOW: the last name may be a link to a directory of the same layer.
+        // Omit NOFOLLOW, because the last component may be a symlink to a directory in the same
+        // layer.
         let flags = DIRECTORY.difference(OFlags::NOFOLLOW);
         let fd = rustix::fs::openat2(&self.root, &path, flags, Mode::empty(), IN_ROOT)?;
         let fd = Arc::new(fd);
@@ -71,9 +73,10 @@ impl RootDir {
         Ok(fd)
     }
 
-    /// Like [`RootDir::directory`], but creates missing directories (mode 0755, owned by root,
-    /// unless a layer below has others: [`RootDir::implied`]). A whiteout in the path becomes an
-    /// opaque directory, so that what it hides stays hidden.
+    /// Like [`RootDir::directory`], but creates missing directories. They get mode 0755 and are
+    /// owned by root, unless a lower layer specifies otherwise (see [`RootDir::implied`]). A
+    /// whiteout in the path becomes an opaque directory, so that the lower layers' content stays
+    /// hidden.
     pub(crate) fn make_directory(&mut self, names: &[OsString]) -> io::Result<Arc<OwnedFd>> {
         match self.directory(names) {
             Err(error)
@@ -105,12 +108,13 @@ impl RootDir {
         self.directory(names)
     }
 
-    /// Notes that the archive has an entry for this directory.
+    /// Records that the archive has an explicit entry for this directory.
     pub(crate) fn mark_explicit(&mut self, names: &[OsString]) {
         self.implied.remove(&join(names));
     }
 
-    /// The directories without an entry: their owners and modes are those of the layers below.
+    /// Returns the implicitly created directories, which inherit their owner and mode from the
+    /// lower layers.
     pub(crate) fn implied(&mut self) -> BTreeSet<OsString> {
         std::mem::take(&mut self.implied)
     }
@@ -128,12 +132,13 @@ impl RootDir {
     }
 }
 
-/// Opens a directory, but not through a link.
+/// Opens a directory without following a symlink.
 pub(crate) fn open_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat(parent, name, DIRECTORY, Mode::empty())?)
 }
 
-/// Reads the metadata of a name without following a link; `None` if nothing has this name.
+/// Reads an entry's metadata without following a symlink. Returns `None` if the entry does not
+/// exist.
 pub(crate) fn lstat(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Stat>> {
     match rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
@@ -166,7 +171,7 @@ pub(crate) fn is_opaque(directory: BorrowedFd<'_>) -> io::Result<bool> {
     }
 }
 
-/// The name without the prefix of a whiteout; `None` if it does not have the prefix.
+/// Strips a whiteout prefix from `name`. Returns `None` if the name does not have the prefix.
 pub(crate) fn strip_prefix<'a>(name: &'a OsStr, prefix: &str) -> Option<&'a OsStr> {
     name.as_bytes().strip_prefix(prefix.as_bytes()).map(OsStr::from_bytes)
 }

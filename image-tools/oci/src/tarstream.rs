@@ -1,14 +1,14 @@
-//! Tar headers: reads an archive entry by entry, forward only, in bounded memory.
+//! A streaming tar reader with bounded memory use.
 //!
-//! Owns the formats (ustar, GNU long names, PAX). The `tar` crate's own iterator is not used: it
-//! keeps long names and PAX records of any size in memory, splits binary attributes at newlines,
-//! and accepts an archive that was cut off. Never uses the file system.
+//! Supports ustar, GNU long names and PAX, and does not access the file system. The `tar` crate's
+//! iterator is unsuitable: it buffers long names and PAX records of any size, splits binary
+//! attributes at newlines, and accepts truncated archives.
 
 use std::io::{self, Read};
 use tar::{EntryType, Header};
 
 const BLOCK_BYTES: usize = 512;
-/// Largest long name or PAX record set (attributes of a file stay below 64 KiB each).
+/// Maximum size of a long name or a set of PAX records. Each extended attribute is under 64 KiB.
 const EXTENSION_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum TarError {
 }
 
 impl TarError {
-    /// An error that names the entry whose content could not be read.
+    /// Wraps an I/O error with the name of the entry that was being read.
     pub(crate) fn reading(name: &str, source: io::Error) -> TarError {
         let place = format!("in entry {name:?}");
         match source.kind() {
@@ -57,18 +57,18 @@ pub(crate) enum EntryKind {
     Fifo,
 }
 
-/// The data of a header. The content is then read from the stream itself.
+/// An entry's metadata. The content is read from the [`TarStream`].
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub path: Vec<u8>,
     pub link: Vec<u8>,
     pub kind: EntryKind,
-    /// Bytes of content.
+    /// Content size in bytes.
     pub size: u64,
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-    /// Seconds since 1970 and nanoseconds.
+    /// Unix seconds and nanoseconds.
     pub mtime: (i64, u32),
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -80,7 +80,7 @@ impl Entry {
     }
 }
 
-/// Reads one entry after another; `Read` returns the content of the last one.
+/// Reads entries sequentially. `Read` returns the content of the current entry.
 pub(crate) struct TarStream<R> {
     reader: R,
     /// Unread content of the current entry, and the padding of its last block.
@@ -89,7 +89,7 @@ pub(crate) struct TarStream<R> {
     offset: u64,
     current: String,
     ended: bool,
-    /// The archive may stop after an entry, without the end-of-archive mark.
+    /// Whether the archive may omit the end-of-archive marker.
     end_optional: bool,
 }
 
@@ -113,8 +113,8 @@ impl<R: Read> TarStream<R> {
         TarStream { reader, content: 0, padding: 0, offset: 0, current, ended, end_optional }
     }
 
-    /// Reads an archive whose completeness a digest proves: some builders (umoci) write layers
-    /// without the mark at the end, or without the padding of the last file.
+    /// Creates a lenient reader for an archive whose completeness is verified by digest. Some
+    /// builders (umoci) omit the end-of-archive marker or the last file's padding.
     pub(crate) fn verified(reader: R) -> Self {
         TarStream { end_optional: true, ..TarStream::new(reader) }
     }
@@ -221,8 +221,8 @@ impl<R: Read> TarStream<R> {
             Some(id) => Ok(id),
             None => number(bytes, parsed).and_then(|id| u32::try_from(id).ok()).ok_or(bad(field)),
         };
-        // Other kinds have no content, whatever size their header has (Go's archive/tar reads them
-        // so, too).
+        // Other entry types have no content, regardless of the size in their header. Go's
+        // archive/tar does the same.
         let size = match (kind, over.size) {
             (EntryKind::File, Some(size)) => size,
             (EntryKind::File, None) => number(&raw.size, header.entry_size()).ok_or(bad("size"))?,
@@ -233,7 +233,7 @@ impl<R: Read> TarStream<R> {
         }
         let mtime = match over.mtime {
             Some(mtime) => mtime,
-            // Signed in GNU's binary form; a time that cannot be read counts as 1970.
+            // GNU's binary format is signed. An unreadable time defaults to the Unix epoch.
             None => (header.mtime().unwrap_or_default() as i64, 0),
         };
         let entry = Entry {
@@ -281,7 +281,7 @@ impl<R: Read> TarStream<R> {
         Ok(filled)
     }
 
-    /// Skips bytes; returns how many of them were missing in the stream.
+    /// Skips `bytes` bytes and returns the shortfall if the stream ends early.
     fn skip(&mut self, bytes: u64) -> Result<u64, TarError> {
         let copied = io::copy(&mut self.reader.by_ref().take(bytes), &mut io::sink())
             .map_err(|source| self.failed(source))?;
@@ -340,7 +340,8 @@ impl Overrides {
     }
 }
 
-/// Reads decimal seconds with any number of digits after the point; they can be negative.
+/// Parses a PAX timestamp: decimal seconds, possibly negative, with any number of fractional
+/// digits.
 fn parse_time(text: &str) -> Option<(i64, u32)> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: i64 = whole.parse().ok()?;
@@ -354,7 +355,7 @@ fn parse_time(text: &str) -> Option<(i64, u32)> {
 
 fn kind(entry_type: EntryType, path: &[u8]) -> Result<EntryKind, char> {
     Ok(match entry_type {
-        // Archives of Unix version 7 had no type for directories.
+        // Version 7 Unix archives had no entry type for directories.
         EntryType::Regular if path.ends_with(b"/") => EntryKind::Directory,
         EntryType::Regular | EntryType::Continuous => EntryKind::File,
         EntryType::Link => EntryKind::Hardlink,
@@ -367,7 +368,7 @@ fn kind(entry_type: EntryType, path: &[u8]) -> Result<EntryKind, char> {
     })
 }
 
-/// A blank field means zero, as for other readers.
+/// Returns a numeric header field. A blank field means zero, as in other tar readers.
 fn number(field: &[u8], parsed: io::Result<u64>) -> Option<u64> {
     let blank = field.iter().all(|byte| matches!(byte, 0 | b' '));
     if blank { Some(0) } else { parsed.ok() }

@@ -7,7 +7,8 @@ use std::io::Write;
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
 
-/// Unpacking sets owners and writes device nodes, which needs root. Prints that a test was skipped.
+/// Whether the test runs as root, which unpacking needs to set owners and create device nodes.
+/// Otherwise prints a skip notice.
 pub(crate) fn is_root(test: &str) -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
@@ -93,7 +94,7 @@ pub(crate) fn plain(data: &[u8]) -> Vec<u8> {
     data.to_vec()
 }
 
-/// An image: its layers uncompressed, and its configuration.
+/// An image's uncompressed layers and config.
 #[derive(Clone)]
 pub(crate) struct TestImage {
     pub layers: Vec<Vec<u8>>,
@@ -127,7 +128,7 @@ pub(crate) fn pack(members: &Members) -> Vec<u8> {
     members.iter().fold(Tar::new(), |tar, (path, data)| tar.file(path, data)).done()
 }
 
-/// What `docker save` wrote before version 25.
+/// Builds an archive in the `docker save` format from before Docker 25.
 pub(crate) fn docker_save_old(image: &TestImage, tags: &[&str]) -> Members {
     let mut members = Members::new();
     let config = format!("{}.json", Digest::of(&image.config).hex());
@@ -143,7 +144,7 @@ pub(crate) fn docker_save_old(image: &TestImage, tags: &[&str]) -> Members {
     members
 }
 
-/// What `docker save` writes since version 25.
+/// Builds an archive in the `docker save` format of Docker 25 and later.
 pub(crate) fn docker_save_new(image: &TestImage, tags: &[&str]) -> Members {
     let mut members = layout(&[(tags[0], image)], plain);
     let layers: Vec<_> = image.layers.iter().map(|layer| blob(&mut members, layer)).collect();
@@ -198,7 +199,7 @@ pub(crate) fn with_index(mut members: Members, entries: &[Value]) -> Members {
     members
 }
 
-/// Everything below a directory, with sizes: equal lists prove that no file was left.
+/// Lists a directory tree with file sizes, so that tests can check for leftover files.
 pub(crate) fn listing(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut left = vec![dir.to_owned()];
@@ -217,7 +218,7 @@ pub(crate) fn listing(dir: &Path) -> Vec<String> {
     found
 }
 
-/// An error and its causes in one line.
+/// Formats an error and its causes on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

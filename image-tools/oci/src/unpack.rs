@@ -62,18 +62,18 @@ pub enum UnpackError {
 /// Summary of an unpacked layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unpacked {
-    /// Bytes of its files.
+    /// Total size of the layer's files.
     pub bytes: u64,
     pub devices_skipped: u64,
     /// Attributes that the file system cannot store.
     pub xattrs_skipped: u64,
-    /// Directories without an entry, which exist because something is in them.
+    /// Directories that were created implicitly, as parents of other entries.
     pub implied: Vec<PathBuf>,
     /// Hard links to files that are not in this layer.
     pub links_below: Vec<LinkBelow>,
 }
 
-/// A hard link of a layer whose target can only be in a layer below.
+/// A hard link whose target is not in the same layer, and so must be in a lower layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkBelow {
     pub path: OsString,
@@ -97,10 +97,10 @@ impl Unpacked {
     }
 }
 
-/// Unpacks a layer into `dir`, which must be empty and used by the caller only.
+/// Unpacks a layer into `dir`, which must be empty and private to the caller.
 ///
 /// # Errors
-/// The directory then contains a part of the layer; the caller removes it.
+/// On failure, `dir` contains a partial layer that the caller must remove.
 pub(crate) fn unpack_layer<R: Read>(
     tar: &mut TarStream<R>,
     dir: &Path,
@@ -113,13 +113,13 @@ pub(crate) fn unpack_layer<R: Read>(
     unpacker.finish()
 }
 
-/// What an archive is unpacked for.
+/// The kind of archive being unpacked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// One layer of an image: whiteouts hide names of the layers below.
+    /// An image layer, in which whiteouts hide entries of lower layers.
     Layer,
-    /// Files of a user, in a directory with others: no name has a special meaning, and the
-    /// directory itself does not change.
+    /// User files, extracted into a directory that has other content. Whiteout names have no
+    /// special meaning, and the directory's own metadata is not changed.
     Files,
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct Unpacker<'a> {
     root: RootDir,
     budget: &'a Budget,
     summary: Unpacked,
-    /// Set at the end: creating files in a directory changes its time.
+    /// Applied last, because creating files in a directory updates its mtime.
     directory_times: Vec<(Vec<OsString>, (i64, u32))>,
     buffer: Vec<u8>,
 }
@@ -145,7 +145,7 @@ fn applying(operation: &'static str, entry: &Entry) -> impl FnOnce(io::Error) ->
 }
 
 impl<'a> Unpacker<'a> {
-    /// Begins to unpack into `dir`.
+    /// Starts unpacking into `dir`.
     pub(crate) fn new(
         dir: &Path,
         budget: &'a Budget,
@@ -158,7 +158,7 @@ impl<'a> Unpacker<'a> {
         Ok(Unpacker { purpose, entries: 0, root, budget, summary: seen, directory_times, buffer })
     }
 
-    /// Ends unpacking; returns what was in the layer.
+    /// Finishes unpacking and returns a summary of the layer.
     pub(crate) fn finish(mut self) -> Result<Unpacked, UnpackError> {
         self.set_directory_times()?;
         let mut links = std::mem::take(&mut self.summary.links_below);
@@ -176,7 +176,7 @@ impl<'a> Unpacker<'a> {
         parent.and_then(|parent| rootdir::lstat(parent.as_fd(), name)).is_ok_and(|it| it.is_some())
     }
 
-    /// Unpacks the next entry; `tar` returns its content.
+    /// Unpacks one entry, reading its content from `tar`.
     pub(crate) fn entry(&mut self, tar: &mut impl Read, entry: &Entry) -> Result<(), UnpackError> {
         self.entries += 1;
         if self.entries > ENTRIES_MAX {
@@ -214,7 +214,7 @@ impl<'a> Unpacker<'a> {
         }
     }
 
-    /// `./`: the root directory itself.
+    /// Applies the `./` entry to the root directory.
     fn root_entry(&mut self, entry: &Entry) -> Result<(), UnpackError> {
         if entry.kind != EntryKind::Directory {
             return Err(UnpackError::Escape { path: entry.name() });
@@ -241,7 +241,8 @@ impl<'a> Unpacker<'a> {
         if let Some(stat) = &there
             && rootdir::file_type(stat) != FileType::Directory
         {
-            // The archive has a whiteout of this name: the directory must hide what is below.
+            // A directory that replaces a whiteout must be opaque, to keep the lower layers'
+            // content hidden.
             opaque = rootdir::is_whiteout(stat);
             self.root.remove(parent, name).map_err(applying("replace", entry))?;
         }
@@ -302,8 +303,8 @@ impl<'a> Unpacker<'a> {
         })?;
         let missing = || UnpackError::LinkTarget { path: entry.name(), target: target.clone() };
         let (last, above) = names.split_last().ok_or_else(missing)?;
-        // Without SYMLINK_FOLLOW: a hard link to a symbolic link links the symbolic link, not its
-        // target.
+        // Omit SYMLINK_FOLLOW, so that a hard link to a symlink refers to the symlink and not to
+        // its target.
         let linked = match self.root.directory(above) {
             Ok(from) => rustix::fs::linkat(&*from, last, parent, name, AtFlags::empty()),
             Err(_) => Err(Errno::NOENT),
@@ -336,8 +337,8 @@ impl<'a> Unpacker<'a> {
         if matches!(hidden.as_bytes(), b"" | b"." | b"..") {
             return Err(UnpackError::Whiteout { path: entry.name() });
         }
-        // A whiteout hides only names of the layers below. What this layer itself has under the
-        // name stays: a file hides them anyway, a directory must be made opaque.
+        // A whiteout applies only to lower layers, so an entry with that name in this layer is
+        // preserved. A file hides the lower entry anyway, and a directory must be made opaque.
         match rootdir::lstat(parent, hidden).map_err(applying("stat", entry))? {
             Some(stat) if rootdir::file_type(&stat) == FileType::Directory => {
                 let fd = rootdir::open_directory(parent, hidden)
@@ -353,7 +354,8 @@ impl<'a> Unpacker<'a> {
         }
     }
 
-    /// The owner is set before mode and attributes: setting it clears setuid bits and capabilities.
+    /// Applies an entry's metadata. The owner is set first, because `chown` clears setuid bits and
+    /// capabilities.
     fn metadata(&mut self, entry: &Entry, fd: BorrowedFd<'_>) -> Result<(), UnpackError> {
         let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
         rustix::fs::fchown(fd, Some(uid), Some(gid))
@@ -392,7 +394,7 @@ impl<'a> Unpacker<'a> {
 }
 
 fn symlink(entry: &Entry, parent: BorrowedFd<'_>, name: &OsStr) -> Result<(), UnpackError> {
-    // The target is kept as written: the container follows the link, inside its own root.
+    // Store the target verbatim. The container resolves the link inside its own root.
     rustix::fs::symlinkat(OsStr::from_bytes(&entry.link), parent, name)
         .map_err(|error| applying("create a symlink for", entry)(error.into()))?;
     owner_and_time(entry, parent, name)

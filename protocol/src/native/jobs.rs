@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct JobSummary {
     pub name: String,
-    /// As Chronos writes it; empty for a job without one.
+    /// The schedule in Chronos' format. Empty for unscheduled jobs.
     pub schedule: String,
-    /// The zone in which it counts; empty = UTC, or that of the schedule itself.
+    /// The schedule's time zone. Empty means UTC, or the zone given in the schedule itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
     pub parents: Vec<String>,
@@ -27,7 +27,7 @@ pub struct JobSummary {
     pub running: u32,
     /// Runs that are waiting for a node, another run or a retry.
     pub waiting: u32,
-    /// How the last run ended, as in [`RunView::state`]; `None` if there was none.
+    /// Outcome of the last run, as in [`RunView::state`]. `None` if the job has not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,10 +46,10 @@ pub struct JobDetails {
     pub errors: u32,
     /// Number of scheduled runs that were skipped.
     pub skipped: u32,
-    /// The latest of these, the latest first.
+    /// The most recently skipped runs, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skips: Vec<String>,
-    /// Present runs and past ones, the latest first.
+    /// Active and past runs, newest first.
     pub runs: Vec<RunView>,
 }
 
@@ -68,13 +68,13 @@ pub struct RunView {
     pub started: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<String>,
-    /// How often it was started.
+    /// Number of attempts.
     pub tries: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The last task, which has the output, and its node.
+    /// The task of the last attempt, whose logs hold the run's output. `host` is its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

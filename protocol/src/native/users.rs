@@ -10,7 +10,7 @@ pub struct WhoAmI {
     /// Absent for a local user on the node and with `open-api`; both have all permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// By group.
+    /// The user's role in each group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rights: Permissions,
 }
@@ -36,7 +36,7 @@ pub struct UserView {
 pub struct TokenView {
     pub name: String,
     pub created_at: String,
-    /// Absent if it lasts until it is removed.
+    /// Absent if the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Where an app would be placed, and why it does not run as defined.
+//! Placement forecasts, and diagnostics for apps that are not in their desired state.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct ForecastView {
     pub app: String,
-    /// Instances that need a place; only [`simulate`](Self::considered) of them were tried.
+    /// Number of instances to place. Only [`considered`](Self::considered) of them were simulated.
     pub wanted: u32,
     pub considered: u32,
     pub placements: Vec<PlacementView>,
     pub unplaced: u32,
-    /// Every agent, with the reasons against one more instance there; empty if all get a place.
+    /// For each agent, the reasons why it cannot take another instance. Empty if all instances can
+    /// be placed.
     pub agents: Vec<ObstacleView>,
 }
 
@@ -38,11 +39,11 @@ pub struct ObstacleView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReasonView {
-    /// Marathon's name.
+    /// Marathon's name for the reason.
     pub reason: String,
-    /// What is missing, and how much.
+    /// The requirement that is not met, and the shortfall.
     pub missing: String,
-    /// The smallest change that would remove this reason.
+    /// The smallest change that would remove this obstacle.
     pub change: String,
 }
 
@@ -63,16 +64,16 @@ pub struct Why {
     pub waiting: u32,
     /// Seconds until the next launch is allowed, after failures.
     pub delay_seconds: u64,
-    /// Ids of the deployments that touch it.
+    /// IDs of the deployments that affect the app.
     pub deployments: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
-    /// The messages of tasks that are not ready: task and message.
+    /// Task and status message of each task that is not ready.
     pub progress: Vec<(String, String)>,
     /// Recent tasks that exited unexpectedly, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<TaskExitView>,
-    /// Agents where the app failed so often lately that others are preferred.
+    /// Agents that the scheduler avoids because the app recently failed there repeatedly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<AvoidedView>,
     /// Set if the current version was restored by a rollback after a failed change.
@@ -84,14 +85,14 @@ pub struct Why {
     /// Why the autoscaling metric cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_metric: Option<String>,
-    /// The version that `rollback` would restore: the last other one that worked.
+    /// The version that `rollback` would restore: the most recent other version that worked.
     #[serde(default)]
     pub way_back: Option<RollbackTargetView>,
     pub outlook: ForecastView,
     /// The app's service ports that some nodes cannot serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_ports: Vec<PortConflictView>,
-    /// Nodes that cannot reach its tasks on other nodes, a sentence each.
+    /// One message for each node that cannot reach the app's tasks on other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
 }
@@ -115,7 +116,7 @@ pub struct TaskExitView {
     pub app: String,
     pub task_id: String,
     pub host: String,
-    /// `TASK_FAILED` and the like.
+    /// The terminal state, such as `TASK_FAILED`.
     pub state: String,
     pub message: String,
     /// Exit code, or 128 + signal.
@@ -123,10 +124,10 @@ pub struct TaskExitView {
     pub exit_code: Option<i32>,
     pub at: String,
     pub seconds_ago: u64,
-    /// How long the task ran; `None`: it never ran.
+    /// How long the task ran. `None` if it never started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ran_seconds: Option<u64>,
-    /// How often the agent had restarted the task by itself.
+    /// Number of times the agent restarted the task locally.
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error.
     pub last_words: String,
@@ -137,7 +138,7 @@ pub struct TaskExitView {
 pub struct AvoidedView {
     pub agent_id: String,
     pub host: String,
-    /// Failures in a row.
+    /// Number of consecutive failures.
     pub failures: u32,
 }
 

@@ -45,7 +45,7 @@ pub struct ActionJson {
     pub of: ActedOnJson,
 }
 
-/// The target of an action: the key is its kind.
+/// The target of an action. The JSON key is `app` or `pod`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ActedOnJson {
@@ -58,12 +58,12 @@ pub enum ActedOnJson {
 pub struct CurrentActionJson {
     #[serde(flatten)]
     pub action: ActionJson,
-    /// The results for the tasks that this deployment started. Always present: clients use it
-    /// without a check.
+    /// Results for the tasks that this deployment started. Always included, because clients assume
+    /// that the key exists.
     pub readiness_check_results: Vec<ReadinessCheckResultJson>,
 }
 
-/// Write one deployment; `readiness` returns the results of the readiness checks for an app's new
+/// Converts a deployment to JSON. `readiness` returns the readiness check results for an app's new
 /// tasks.
 pub fn deployment(
     deployment: &Deployment,
@@ -86,7 +86,7 @@ pub fn deployment(
     }
 }
 
-/// Write one step of a plan.
+/// Converts one step of a plan to JSON.
 pub fn step(step: &Step) -> StepJson {
     StepJson { actions: step.actions.iter().map(action).collect() }
 }

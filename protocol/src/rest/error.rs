@@ -1,28 +1,28 @@
-//! Error bodies with Marathon's texts (its contract, section 1.3). The API sets the statuses.
+//! Error bodies with Marathon's messages (Marathon's contract, section 1.3). The API layer sets the
+//! HTTP status codes.
 
 use bramble_core::model::{AppId, DeploymentId, Time};
 use bramble_core::validate::Violation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The errors at one place of a request.
+/// The errors at one JSON path of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldError {
-    /// `/container/docker/image`, `/apps(0)/id`; `/` for the whole.
+    /// For example `/container/docker/image` or `/apps(0)/id`. `/` refers to the whole body.
     pub path: String,
-    /// Marathon's code or message first, then, if the code is not clear enough, how to correct the
-    /// value.
+    /// Marathon's error code or message, followed by a hint if the code is not self-explanatory.
     pub errors: Vec<String>,
 }
 
 impl FieldError {
-    /// Build one error at one place.
+    /// Creates a single error at `path`.
     pub fn new(path: impl Into<String>, error: impl Into<String>) -> Self {
         Self { path: path.into(), errors: vec![error.into()] }
     }
 }
 
-/// An error body. Every one has a `message`, because clients print that if they cannot read the
+/// An error response body. It always has a `message`, which clients print if they cannot parse the
 /// rest.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ErrorBody {
@@ -40,7 +40,7 @@ pub enum Details {
     Fields(Vec<FieldError>),
 }
 
-/// `{"id":"<uuid>"}`, in apps and in the body of a lock.
+/// `{"id":"<uuid>"}`, used in apps and in the error body for a locked app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DeploymentRef {
     pub id: String,
@@ -53,39 +53,39 @@ impl From<&DeploymentId> for DeploymentRef {
 }
 
 impl ErrorBody {
-    /// A message alone.
+    /// Creates a body with only a message.
     pub fn message(message: impl Into<String>) -> Self {
         Self { message: message.into(), details: None, deployments: None }
     }
 
-    /// Broken JSON (400); `details` is the parser's text.
+    /// Malformed JSON (400). `details` holds the parser's message.
     pub fn broken_json(parser_text: impl Into<String>) -> Self {
         let details = Some(Details::Text(parser_text.into()));
         Self { details, ..Self::message("Invalid JSON") }
     }
 
-    /// JSON of a type that no definition has, or no JSON at all (400).
+    /// The body is not JSON, or is a JSON type that cannot be a definition (400).
     pub fn no_json(details: impl Into<String>) -> Self {
         let details = Some(Details::Text(details.into()));
         Self { details, ..Self::message("Please specify data in JSON format") }
     }
 
-    /// Wrong types or schema limits (422).
+    /// Type errors or schema violations (422).
     pub fn invalid_json(fields: Vec<FieldError>) -> Self {
         Self { details: Some(Details::Fields(fields)), ..Self::message("Invalid JSON") }
     }
 
-    /// Violations of rules beyond types (422).
+    /// Semantic validation errors (422).
     pub fn not_valid(fields: Vec<FieldError>) -> Self {
         Self { details: Some(Details::Fields(fields)), ..Self::message("Object is not valid") }
     }
 
-    /// Violations of rules beyond types (422), as `core` reports them.
+    /// Semantic validation errors reported by `core` (422).
     pub fn violations(violations: &[Violation]) -> Self {
         Self::not_valid(fields(violations))
     }
 
-    /// Running deployments lock an affected app (409).
+    /// An affected app is locked by running deployments (409).
     pub fn locked(ids: &[DeploymentId]) -> Self {
         let message = "App is locked by one or more deployments. Override with the option \
                        '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";
@@ -119,7 +119,7 @@ impl ErrorBody {
         Self::message(format!("Application {id} not found in tasks queue."))
     }
 
-    /// The id is taken (409).
+    /// An app with this ID already exists (409).
     pub fn app_exists(id: &AppId) -> Self {
         Self::message(format!("An app with id [{id}] already exists."))
     }
@@ -137,7 +137,7 @@ impl ErrorBody {
     }
 }
 
-/// Group violations by path, in order of first appearance, one entry per path.
+/// Groups violations by path, in order of first appearance.
 pub fn fields(violations: &[Violation]) -> Vec<FieldError> {
     let mut out: Vec<FieldError> = Vec::new();
     for violation in violations {

@@ -1,6 +1,6 @@
-//! Events in JSON (Marathon's contract, section 2.7): every type with its fields, in their order.
+//! Events in JSON, with Marathon's fields and field order (Marathon's contract, section 2.7).
 //!
-//! This module only defines the text form; the master decides which event is sent.
+//! This module defines only the wire format. The master decides which events to send.
 
 use super::app::{AppJson, HealthCheckJson, canonical};
 use super::deployment::{StepJson, step};
@@ -10,7 +10,7 @@ use crate::timestamp;
 use bramble_core::model::{Deployment, Group, Time};
 use serde::Serialize;
 
-/// One event as it is sent.
+/// An event in its wire format.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EventJson<'a> {
@@ -21,13 +21,13 @@ pub struct EventJson<'a> {
 }
 
 impl<'a> EventJson<'a> {
-    /// Write `body` as an event with the time `at`.
+    /// Wraps `body` in an event with the timestamp `at`.
     pub fn new(body: &'a EventBody, at: Time) -> Self {
         Self { event_type: body.event_type(), body, timestamp: timestamp::format(at) }
     }
 }
 
-/// The content of an event besides its type and its time.
+/// An event's payload, excluding its type and timestamp.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 pub enum EventBody {
@@ -191,8 +191,8 @@ pub struct StatusUpdateJson {
     pub version: String,
 }
 
-/// A deployment's plan; with the groups before and after it is the heavy form of Marathon 1.7 and
-/// earlier, which strict clients of that time need.
+/// A deployment plan. The heavy form also includes the original and target groups, as in Marathon
+/// 1.7 and earlier, because strict clients for those versions require them.
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanJson {
     pub id: String,
@@ -204,7 +204,7 @@ pub struct PlanJson {
     pub version: String,
 }
 
-/// The apps that a deployment touches, as members of the root group.
+/// The apps that a deployment affects, listed as members of the root group.
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanGroupJson {
     pub id: &'static str,
@@ -215,7 +215,7 @@ pub struct PlanGroupJson {
     pub version: String,
 }
 
-/// Write a deployment's plan in its light form.
+/// Converts a deployment's plan to the light JSON form.
 pub fn plan(deployment: &Deployment) -> PlanJson {
     PlanJson {
         id: deployment.id.0.clone(),
@@ -238,7 +238,7 @@ fn group(group: &Group, version: Time) -> Box<PlanGroupJson> {
 }
 
 impl EventBody {
-    /// The type's name for clients.
+    /// Returns the event's `eventType`.
     pub fn event_type(&self) -> &'static str {
         match self {
             EventBody::ApiPost { .. } => "api_post_event",
@@ -280,8 +280,8 @@ impl EventBody {
         matches!(self, EventBody::AppScaled { .. } | EventBody::JobRun { .. })
     }
 
-    /// The same event with the groups of `deployment` in its plan; an event without a plan stays
-    /// unchanged.
+    /// Returns a copy of the event with the groups of `deployment` added to its plan. Events
+    /// without a plan are unchanged.
     pub fn heavy(&self, deployment: &Deployment) -> EventBody {
         let mut body = self.clone();
         let plan = match &mut body {
@@ -292,7 +292,8 @@ impl EventBody {
             | EventBody::DeploymentStepFailure { plan, .. } => plan,
             _ => return body,
         };
-        // A group has the version of its latest change; the one before this change is not known.
+        // The group's version before this change is not known, so use the version of its most
+        // recently changed app.
         let latest = deployment.original.apps.values().map(|app| app.version).max();
         plan.original = Some(group(&deployment.original, latest.unwrap_or_default()));
         plan.target = Some(group(&deployment.target, deployment.version));

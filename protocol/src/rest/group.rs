@@ -5,7 +5,7 @@ use crate::timestamp;
 use bramble_core::model::{GroupId, GroupRecord, Time};
 use serde::Serialize;
 
-/// One group in a request; missing keys keep the present values.
+/// A group in a request. Omitted keys keep their current values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupUpdate {
     /// As written in the request: relative or absolute.
@@ -16,7 +16,7 @@ pub struct GroupUpdate {
     pub groups: Field<Vec<GroupUpdate>>,
     /// As written in the request: relative or absolute.
     pub dependencies: Field<Vec<String>>,
-    /// Parts per million by which every app's count is multiplied.
+    /// Factor by which to scale every app's instance count, in parts per million.
     pub scale_by_ppm: Field<u64>,
     /// The version to roll back to.
     pub version: Field<Time>,
@@ -45,13 +45,13 @@ pub struct GroupJson<A> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub apps: Option<Vec<A>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    /// The pods with their status; in an earlier version, only their definitions.
+    /// The pods with their status. Past versions of a group include only the pod definitions.
     pub pods: Option<Vec<serde_json::Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub groups: Option<Vec<GroupJson<A>>>,
     pub dependencies: Vec<String>,
     pub version: String,
-    /// Only if it was set: strict clients refuse unknown keys.
+    /// Omitted unless set, because strict clients reject unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enforce_role: Option<bool>,
 }

@@ -1,18 +1,20 @@
-//! Converts decimals in JSON to the integers of `core` and back. Only this module does that.
+//! Converts between JSON decimals and the integer units of `core`. No other module does this
+//! conversion.
 //!
-//! Reading works on the number's text, so that 0.1 is one tenth and not its nearest double.
+//! Parsing uses the number's decimal text, so that 0.1 is exactly one tenth instead of the nearest
+//! double.
 
 use serde::{Serialize, Serializer};
 use serde_json::Number;
 
-/// Bytes of a MiB.
+/// Bytes per MiB.
 pub const MIB: u64 = 1024 * 1024;
-/// Thousandths of one.
+/// Scale factor for thousandths.
 pub const MILLI: u64 = 1000;
-/// Millionths of one.
+/// Scale factor for parts per million.
 pub const PPM: u64 = 1_000_000;
 
-/// Digits after the point that are enough to distinguish all byte counts in MiB (2^-20 > 10^-7).
+/// Decimal places needed to represent any byte count in MiB unambiguously (2^-20 > 10^-7).
 const MIB_DIGITS_MAX: u32 = 7;
 
 /// Why a number cannot be converted to the integers of `core`.
@@ -23,10 +25,10 @@ pub enum ConversionError {
     NotWhole,
 }
 
-/// Compute `number * factor`, rounded half up.
+/// Computes `number * factor`, rounded half up.
 ///
 /// # Errors
-/// The number is below zero, or the result is above `u64::MAX`.
+/// The number is negative, or the result exceeds `u64::MAX`.
 pub fn scaled(number: &Number, factor: u64) -> Result<u64, ConversionError> {
     let (digits, exponent) = decimal(number)?;
     let product = digits.checked_mul(u128::from(factor)).ok_or(ConversionError::TooLarge)?;
@@ -42,10 +44,10 @@ pub fn scaled(number: &Number, factor: u64) -> Result<u64, ConversionError> {
     u64::try_from(result).map_err(|_| ConversionError::TooLarge)
 }
 
-/// Convert a number that must be whole; `3.0` is accepted.
+/// Converts a number that must be an integer. `3.0` is accepted.
 ///
 /// # Errors
-/// The number is below zero, above `u64::MAX`, or has a fraction.
+/// The number is negative, exceeds `u64::MAX`, or has a fractional part.
 pub fn whole(number: &Number) -> Result<u64, ConversionError> {
     let (digits, exponent) = decimal(number)?;
     let has_fraction = exponent < 0
@@ -54,7 +56,7 @@ pub fn whole(number: &Number) -> Result<u64, ConversionError> {
     if has_fraction { Err(ConversionError::NotWhole) } else { scaled(number, 1) }
 }
 
-/// Split a number into its digits and a power of ten.
+/// Splits a number into its digits and a base-10 exponent.
 fn decimal(number: &Number) -> Result<(u128, i32), ConversionError> {
     let text = number.to_string();
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
@@ -80,8 +82,8 @@ fn power_of_ten(exponent: u32) -> Option<u128> {
     10u128.checked_pow(exponent)
 }
 
-/// A number of core written as a decimal: as a whole number if possible (`128`), else in the
-/// shortest form (`0.1`).
+/// A `core` quantity as a JSON number: an integer if possible (`128`), otherwise the shortest
+/// decimal (`0.1`).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Decimal {
     Whole(u64),
@@ -99,7 +101,7 @@ impl Decimal {
         Self::quotient(value, PPM)
     }
 
-    /// From bytes, in MiB: the shortest decimal that is read as the same number of bytes.
+    /// Converts bytes to MiB, using the shortest decimal that parses back to the same byte count.
     pub fn from_bytes(bytes: u64) -> Self {
         if bytes.is_multiple_of(MIB) {
             return Self::Whole(bytes / MIB);

@@ -1,4 +1,4 @@
-//! Results of the probes of tasks, in JSON (Marathon's contract, sections 5.2, 5.3 and 6).
+//! Task check results in JSON (Marathon's contract, sections 5.2, 5.3 and 6).
 
 use crate::timestamp;
 use bramble_core::model::{
@@ -6,8 +6,8 @@ use bramble_core::model::{
 };
 use serde::Serialize;
 
-/// One entry of `healthCheckResults`. Times and counter are those of the last change of the result,
-/// not of the last probe: agents do not report probes that change nothing.
+/// One entry of `healthCheckResults`. The timestamps and the counter reflect the last change in the
+/// result, not the last probe, because agents report only changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthCheckResultJson {
@@ -62,8 +62,8 @@ pub enum CheckResultJson {
     },
 }
 
-/// Write `healthCheckResults`: one for each check that has counted. If an agent reports only the
-/// overall health of the task, that result is repeated for each of the `checks`.
+/// Builds `healthCheckResults`, with one entry per check that has a result. If an agent reports
+/// only the task's overall health, that result is repeated for each of the `checks`.
 pub fn health_results(
     instance: &Instance,
     task: &Task,
@@ -89,7 +89,7 @@ fn health_result(instance: &Instance, result: &HealthResult) -> Option<HealthChe
     })
 }
 
-/// Write the entries of one task in `readinessCheckResults`.
+/// Builds a task's entries in `readinessCheckResults`.
 pub fn readiness_results(task: &Task) -> impl Iterator<Item = ReadinessCheckResultJson> + '_ {
     task.probes.readiness.iter().map(|result: &ReadinessResult| ReadinessCheckResultJson {
         name: result.name.clone(),
@@ -107,7 +107,7 @@ fn http_response(answer: &ProbeResponse) -> HttpResponseJson {
     }
 }
 
-/// Write `checkResult`.
+/// Builds `checkResult`.
 pub fn check_result(result: CheckResult) -> CheckResultJson {
     match result {
         CheckResult::Exit(exit_code) => CheckResultJson::Command { exit_code },

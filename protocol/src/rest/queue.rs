@@ -6,27 +6,29 @@ use crate::timestamp;
 use bramble_core::model::{App, Time};
 use serde::Serialize;
 
-/// Marathon's reasons, in its order; a summary always lists them all.
+/// Marathon's reasons for declining an offer, in Marathon's order. A summary always lists all of
+/// them.
 pub const REASONS: [&str; 10] = bramble_core::scheduler::Reason::FUNNEL;
 
-/// One waiting app, as plain values.
+/// The input data for one app in the launch queue.
 #[derive(Clone, Debug)]
 pub struct Waiting<'a> {
     pub app: &'a App,
     /// Instances left to launch.
     pub count: u32,
     pub since: Time,
-    /// Milliseconds until the backoff ends; 0 = none.
+    /// Milliseconds of backoff remaining, or 0 if there is no backoff.
     pub delay_left_ms: u64,
-    /// Offers checked during the whole wait, and how many of them were not used.
+    /// Offers processed since the app was queued. `unused_offers` counts those that were not used.
     pub processed_offers: u64,
     pub unused_offers: u64,
     pub last_unused_at: Option<Time>,
     pub last_used_at: Option<Time>,
-    /// Offers of the last round, and how many of them each reason declined (see [`REASONS`]).
+    /// Offers in the last scheduling round. `last_declined` counts the declines by reason (see
+    /// [`REASONS`]).
     pub last_offers: u64,
     pub last_declined: Vec<(&'a str, u64)>,
-    /// The same for the whole wait.
+    /// Declines by reason since the app was queued.
     pub declined: Vec<(&'a str, u64)>,
     /// `lastUnusedOffers`, if requested.
     pub unused: Option<Vec<serde_json::Value>>,
@@ -80,7 +82,7 @@ pub struct RejectJson {
     pub processed: u64,
 }
 
-/// Write the queue.
+/// Converts the launch queue to JSON.
 pub fn queue<'a>(waiting: impl IntoIterator<Item = Waiting<'a>>) -> QueueJson {
     QueueJson { queue: waiting.into_iter().map(item).collect() }
 }
@@ -107,7 +109,8 @@ fn item(w: Waiting<'_>) -> QueueItemJson {
     }
 }
 
-/// All reasons in order; `processed` is the number of offers that earlier reasons did not decline.
+/// Returns a row for every reason, in order. `processed` is the number of offers not declined for
+/// an earlier reason.
 pub fn funnel(offers: u64, declined: &[(&str, u64)]) -> Vec<RejectJson> {
     let mut left = offers;
     REASONS
@@ -136,7 +139,7 @@ mod tests {
             (1, 4)
         );
         assert_eq!((of("InsufficientMemory").declined, of("InsufficientDisk").processed), (2, 2));
-        // More declines than offers cannot make the remaining number negative.
+        // The remaining count saturates at zero if there are more declines than offers.
         assert_eq!(funnel(1, &[("InsufficientCpus", 9)])[9].processed, 0);
     }
 }

@@ -1,7 +1,7 @@
 //! `/v2/info` and `/v2/leader` in JSON (Marathon's contract, section 2.6).
 //!
-//! Typed clients reject unknown keys: every key is from Marathon, and keys without a meaning here
-//! are null.
+//! Typed clients reject unknown keys, so only Marathon's keys are used. Keys that do not apply to
+//! bramble are null.
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -15,12 +15,13 @@ pub struct LeaderJson {
     pub leader: String,
 }
 
-/// Data on a node and its cluster, as plain values.
+/// The node and cluster data from which `/v2/info` is built.
 #[derive(Clone, Debug)]
 pub struct System<'a> {
-    /// The build of this program.
+    /// The build identifier of the bramble binary.
     pub build: &'a str,
-    /// Whether this node leads or, with Marathon's meaning, is part of a cluster with a leader.
+    /// Whether this node is the leader or, in Marathon's sense, belongs to a cluster that has a
+    /// leader.
     pub elected: bool,
     /// `host:port`.
     pub leader: Option<&'a str>,
@@ -32,13 +33,13 @@ pub struct System<'a> {
     /// Origins allowed by CORS.
     pub allow_origins: &'a [String],
     pub service_ports: (u16, u16),
-    /// Marathon's `features` that are on.
+    /// The enabled Marathon `features`.
     pub features: &'a [&'a str],
     /// Number of masters; more than one makes the cluster highly available.
     pub masters: u32,
 }
 
-/// Keys of `marathon_config` that have no meaning here.
+/// Keys of `marathon_config` that do not apply to bramble.
 const UNSET: [&str; 13] = [
     "decline_offer_duration",
     "env_vars_prefix",
@@ -55,7 +56,7 @@ const UNSET: [&str; 13] = [
     "webui_url",
 ];
 
-/// Write `/v2/info`.
+/// Builds the response to `/v2/info`.
 pub fn info(system: &System<'_>) -> Value {
     json!({
         "name": "marathon",

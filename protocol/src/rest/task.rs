@@ -77,9 +77,9 @@ pub struct OneTask {
     pub task: TaskJson,
 }
 
-/// Write the task of `instance`; `service_ports` are given if the answer shows them
-/// (`app.service_ports()` of the current definition). `checks` is the number of health checks in
-/// the app.
+/// Converts the task of `instance` to JSON. If the response includes service ports, pass
+/// `app.service_ports()` of the current definition as `service_ports`. `checks` is the app's number
+/// of health checks.
 pub fn task(instance: &Instance, task: &Task, checks: usize, service_ports: Vec<u16>) -> TaskJson {
     let active = !task.state.is_terminal();
     let time = |t: Time| active.then(|| timestamp::format(t));
@@ -104,7 +104,7 @@ pub fn task(instance: &Instance, task: &Task, checks: usize, service_ports: Vec<
     }
 }
 
-/// Write the volumes that an instance keeps.
+/// Converts an instance's persistent volumes to JSON.
 pub fn local_volumes(instance: &Instance) -> Vec<LocalVolumeJson> {
     let volumes = instance.reservation.iter().flat_map(|r| &r.volumes);
     let json = |volume: &LocalVolume| LocalVolumeJson {
@@ -116,13 +116,13 @@ pub fn local_volumes(instance: &Instance) -> Vec<LocalVolumeJson> {
     volumes.map(json).collect()
 }
 
-/// Write the task of `instance`, if it has one, with the service ports of `app`.
+/// Converts the task of `instance`, if any, to JSON with the service ports of `app`.
 pub fn of_instance(instance: &Instance, app: &App) -> Option<TaskJson> {
     let current = instance.task.as_ref()?;
     Some(task(instance, current, app.health_checks.len(), app.service_ports()))
 }
 
-/// Write `lastTaskFailure`.
+/// Builds `lastTaskFailure`.
 pub fn last_failure(app_id: &AppId, failure: &TaskFailure) -> TaskFailureJson {
     TaskFailureJson {
         app_id: app_id.0.clone(),
@@ -136,14 +136,14 @@ pub fn last_failure(app_id: &AppId, failure: &TaskFailure) -> TaskFailureJson {
     }
 }
 
-/// Write the address of a task: its own, or that of its host on the host network.
+/// Returns a task's own IP address, or the host's address if the task uses host networking.
 pub fn ip_addresses(task: &Task) -> Vec<IpAddressJson> {
     let runs = task.state == TaskState::Running;
     let host = Some(&task.reach.ip).filter(|ip| runs && !ip.is_empty());
     task.ip.as_ref().or(host).iter().map(|ip| ip_address(ip)).collect()
 }
 
-/// Write an address.
+/// Converts an IP address to JSON.
 pub fn ip_address(ip: &str) -> IpAddressJson {
     let protocol = if ip.contains(':') { "IPv6" } else { "IPv4" };
     IpAddressJson { ip_address: ip.to_string(), protocol }

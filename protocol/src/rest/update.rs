@@ -1,7 +1,8 @@
-//! A request's app definition as it was sent: every key is absent or given.
+//! An app definition as sent in a request, recording which keys were given.
 //!
-//! Units are already core's (millicpu, bytes, parts per million, milliseconds); legacy keys are
-//! separate from the canonical ones. The master's `normalize` combines them.
+//! Values are already in the units of `core` (millicores, bytes, parts per million, milliseconds).
+//! Legacy keys are stored separately from the canonical keys, and the master's `normalize` merges
+//! them.
 
 use bramble_core::model::*;
 use std::collections::BTreeMap;
@@ -9,8 +10,8 @@ use std::collections::BTreeMap;
 /// A key of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Field<T> {
-    /// Absent, or `null`: an update keeps the current value. Typed clients send every key that they
-    /// know.
+    /// The key is absent or `null`, so an update keeps the current value. `null` is included
+    /// because typed clients send every key that they know.
     #[default]
     Absent,
     Given(T),
@@ -32,12 +33,12 @@ impl<T> Field<T> {
 }
 
 impl<T: Clone> Field<T> {
-    /// A value that always exists: the given one, else `base`.
+    /// Returns the given value, or `base` if the key is absent.
     pub fn or(&self, base: T) -> T {
         self.given().cloned().unwrap_or(base)
     }
 
-    /// A value that may be unset: the given one, else `base`.
+    /// Like [`Field::or`], for a setting that may be unset.
     pub fn or_option(&self, base: Option<T>) -> Option<T> {
         self.given().cloned().or(base)
     }
@@ -95,7 +96,7 @@ pub struct AppUpdate {
 }
 
 impl AppUpdate {
-    /// The version to roll back to, if the request asks for that by having only `version` and `id`.
+    /// Returns the rollback target if the request contains only `version` and `id`.
     pub fn rollback(&self) -> Option<Time> {
         self.version.given().copied().filter(|_| self.has_only_version_and_id())
     }
@@ -180,7 +181,7 @@ pub struct DiscoveryPort {
     pub labels: BTreeMap<String, String>,
 }
 
-/// Parts per million; `None` = the key is left out.
+/// An upgrade strategy, in parts per million. `None` means that the key was omitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpgradeUpdate {
     pub min_health_ppm: Option<u64>,

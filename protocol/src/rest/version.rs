@@ -10,7 +10,7 @@ pub struct VersionList {
     pub versions: Vec<String>,
 }
 
-/// Write versions newest first; `times` may be in any order.
+/// Lists versions newest first. `times` may be in any order.
 pub fn versions(times: impl IntoIterator<Item = Time>) -> VersionList {
     let mut times: Vec<Time> = times.into_iter().collect();
     times.sort_unstable_by(|a, b| b.cmp(a));

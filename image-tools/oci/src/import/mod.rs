@@ -24,21 +24,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncRead;
 use transfer::ProgressMeter;
 
-/// Layers of one image that are transferred or unpacked at the same time: one arrives while another
-/// is unpacked.
+/// Maximum number of layers in flight per image, so that one can download while another unpacks.
 const CONCURRENT_LAYERS: usize = 2;
 
-/// Gets one line for the user per step.
+/// Callback that receives one user-facing line per step.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
-/// A node that sends blobs.
+/// A peer that serves blobs.
 pub trait BlobSource: Sync {
     type Reader: AsyncRead + Send + Unpin;
 
     /// The node's name, for progress messages.
     fn name(&self) -> &str;
 
-    /// Start to read a blob from an offset to its end.
+    /// Opens a blob for reading from `offset` to its end.
     fn open(
         &self,
         blob: &Digest,
@@ -101,7 +100,7 @@ impl ImportError {
     }
 }
 
-/// A running import: several nodes may be tried one after the other.
+/// An import in progress. The caller may try several peers in turn.
 pub struct Import {
     bench: AsyncSession,
     name: ImageReference,
@@ -117,20 +116,21 @@ struct VerifiedDocuments {
 }
 
 impl Import {
-    /// Start to import the image with this name.
+    /// Starts importing the named image.
     ///
     /// # Errors
-    /// When the store cannot be written.
+    /// The store cannot be written.
     pub async fn begin(store: &Arc<Store>, name: &ImageReference) -> Result<Import, ImportError> {
         let bench = AsyncSession::begin::<ImportError>(store).await?;
         bench.work(|session| session.store().sweep_partials().map_err(ImportError::from)).await?;
         Ok(Import { bench, name: name.clone(), received: Mutex::default() })
     }
 
-    /// Fetch everything that is still missing from one node, and name the image in the index.
+    /// Fetches all missing content from one peer and adds the image to the index.
     ///
     /// # Errors
-    /// Received blobs are kept for the next node, unless [`ImportError::is_local`].
+    /// The transfer or verification fails. Received blobs are retained for the next peer, unless
+    /// the error [is local](ImportError::is_local).
     pub async fn from<S: BlobSource>(
         &self,
         parts: &Parts,
@@ -138,16 +138,17 @@ impl Import {
         progress: Progress<'_>,
     ) -> Result<Image, ImportError> {
         let result = self.fetch_image(parts, source, progress).await;
-        // When one layer fails, another may still be written: its file must not be touched until
-        // then.
+        // After one layer fails, another may still be writing. Wait before anything touches its
+        // file.
         self.bench.idle().await;
         result
     }
 
-    /// End the import. Everything that the index does not name is removed, except partial blobs.
+    /// Finishes the import and removes all content that the index does not reference, except
+    /// partial blobs.
     ///
     /// # Errors
-    /// When the program is ending.
+    /// The runtime is shutting down.
     pub async fn end(self) -> Result<(), ImportError> {
         Ok(self.bench.end().await?)
     }
@@ -163,8 +164,8 @@ impl Import {
         let platform = proven.config.platform(&host);
         if host.rank(&platform).is_none() {
             let (offered, host) = (platform.to_string(), host.to_string());
-            // The other node, which has the same platform, accepted this image: some are labelled
-            // wrongly.
+            // Some images are mislabelled, so accept this image if a peer with the same platform
+            // did.
             if parts.host != host {
                 return Err(ImportError::Platform { offered, host });
             }
@@ -172,8 +173,8 @@ impl Import {
         }
         check_one_layer_per_blob(parts)?;
         let meter = ProgressMeter::new(&self.name, source.name(), parts.layer_bytes(), progress);
-        // Created before the stream, as for a pull: the compiler does not accept a closure inside
-        // it as `Send`.
+        // Collect the futures first, as a pull does. The compiler cannot prove that a closure
+        // inside the stream is `Send`.
         let layers: Vec<_> =
             parts.layers.iter().map(|layer| self.layer(layer, source, &meter)).collect();
         let layers: Vec<Layer> =
@@ -216,7 +217,7 @@ impl Import {
             documents.push(bytes);
             if let Some(index) = &parts.index {
                 let bytes = self.document(index, "index", source).await?;
-                // An index that does not list the manifest itself is not kept, because it proves
+                // Discard an index that does not list the manifest directly, because it proves
                 // nothing.
                 if let Ok(Document::Index(entries)) = Document::parse(&bytes, "index")
                     && entries.iter().any(|entry| entry.digest == blob.digest)
@@ -262,11 +263,12 @@ impl Import {
         let staged = self.blob(&part.blob, source, meter).await?;
         let (wanted, archive) = (part.diff_id.clone(), staged.clone());
         let unpacked = self.bench.work(move |session| {
-            // Keeps the lock: if this import is dropped now, the work can still finish.
+            // The closure holds the lock, so that unpacking can finish even if the import is
+            // dropped.
             let _held = held;
             let unpacked = session.unpack(&archive.path, &wanted).map_err(ImportError::from);
             if unpacked.as_ref().is_err_and(ImportError::is_corrupt) {
-                // The blob is complete, but is not this layer, so it is useless.
+                // The blob is complete but does not unpack to this layer, so discard it.
                 let _ = std::fs::remove_file(&archive.path);
             }
             unpacked
@@ -348,7 +350,7 @@ fn check_one_layer_per_blob(parts: &Parts) -> Result<(), ImportError> {
     Ok(())
 }
 
-/// Moves a blob to its final path. If it exists there already, a pull may have fetched it.
+/// Moves a blob to its final path. The blob may already be there if a pull fetched it.
 fn publish(session: &Session, staged: &Staged) -> Result<(), StoreError> {
     let place = session.store().path(&Object::Blob(staged.digest.clone()));
     if !place.exists() && !staged.path.exists() {

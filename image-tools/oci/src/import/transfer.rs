@@ -20,7 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Size of each chunk passed to the disk writer, and the number of chunks that may be queued.
 const CHUNK_BYTES: usize = 64 * 1024;
 const QUEUED_CHUNKS_MAX: usize = 8;
-/// Pause between two progress messages.
+/// Minimum interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counts the received bytes of an image, and reports them at intervals.
@@ -50,7 +50,7 @@ impl<'a> ProgressMeter<'a> {
         }
     }
 
-    /// Counts bytes that were received now.
+    /// Records newly received bytes.
     fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let mut told = self.last_report.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,7 +62,7 @@ impl<'a> ProgressMeter<'a> {
         }
     }
 
-    /// Counts bytes that were here already.
+    /// Records bytes that were already available locally.
     pub(super) fn skip(&self, bytes: u64) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -76,7 +76,7 @@ impl<'a> ProgressMeter<'a> {
     }
 }
 
-/// The amount as `3/12 MB`, or in kB if the total is small.
+/// Formats progress as `3/12 MB`, or in kB if the total is small.
 fn amount(done: u64, total: u64) -> String {
     match total {
         0..10_000_000 => format!("{}/{} kB", done / 1000, total.div_ceil(1000)),
@@ -86,8 +86,8 @@ fn amount(done: u64, total: u64) -> String {
 
 /// Fetches a layer's blob into its partial file and verifies it.
 ///
-/// A blob with a wrong digest is removed. If a part of it came from an earlier transfer, this node
-/// may not be the cause: then the whole blob is requested once more.
+/// A blob with the wrong digest is removed. If the transfer was resumed, the corruption may have
+/// come from an earlier peer, so the whole blob is requested once more.
 pub(super) async fn fetch<S: BlobSource>(
     bench: &AsyncSession,
     blob: &Blob,
@@ -119,8 +119,8 @@ pub(super) async fn fetch<S: BlobSource>(
     }
 }
 
-/// Reads from the end of the file to the end of the blob. After an error the file is kept for the
-/// next try.
+/// Resumes the download at the end of the partial file. On error, the file is retained for the next
+/// attempt.
 async fn continue_from<S: BlobSource>(
     bench: &AsyncSession,
     mut partial: Partial,
@@ -144,7 +144,7 @@ async fn continue_from<S: BlobSource>(
         while left > 0 {
             let piece = next(&mut reader).await?;
             let piece = piece.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
-            // No more than the announced size is accepted: an endless blob would fill the disk.
+            // Stop at the announced size, because an endless blob would fill the disk.
             let length = piece.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             left -= length as u64;
             meter.add(length as u64);
@@ -154,7 +154,7 @@ async fn continue_from<S: BlobSource>(
         }
         Ok(())
     };
-    // The reading side owns the sender, so the writing side ends with it.
+    // The reader owns the sender, so the writer stops when the reader does.
     let (written, read) = tokio::join!(writing, reading);
     let partial = written?;
     read.map_err(broke)?;

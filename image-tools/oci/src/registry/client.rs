@@ -10,7 +10,7 @@ use serde::Deserialize;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-/// Largest token response or error body that is read, in bytes.
+/// Maximum bytes read from a token response or an error body.
 const SMALL_BODY_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) struct Client {
@@ -50,7 +50,7 @@ impl Client {
         Self { http, origin, image: image.clone(), credentials, authorization }
     }
 
-    /// Requests `path` below the repository, and authenticates if the registry requires it.
+    /// Sends a request for `path` under the repository, authenticating if the registry requires it.
     pub async fn send(
         &self,
         method: Method,
@@ -64,7 +64,7 @@ impl Client {
             self.execute(authorized(request, &auth)).await
         };
         let mut response = send().await?;
-        // A host to which the registry redirected must not learn the credentials.
+        // Never send credentials to a host that the registry redirected to.
         let own = Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
         if response.status() == StatusCode::UNAUTHORIZED && own {
             let auth = self.authenticate(response.headers()).await?;
@@ -119,7 +119,7 @@ fn authorized(request: RequestBuilder, auth: &RegistryAuth) -> RequestBuilder {
     }
 }
 
-/// The token server and service of a `Bearer` challenge.
+/// Builds the token URL from the realm and service of a `Bearer` challenge.
 fn token_url(headers: &HeaderMap) -> Option<Url> {
     let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
     let challenge = values

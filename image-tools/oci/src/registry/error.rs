@@ -69,7 +69,7 @@ pub enum PullError {
          to the node's --insecure-registries"
     )]
     NotHttps { reference: String, registry: String },
-    /// Also the result for signed manifests, whose digest is not that of their bytes.
+    /// Also returned for signed manifests, whose digest is not computed over their raw bytes.
     #[error(
         "image {reference}: the manifest at registry {registry} does not match its digest. If it \
          uses schema 1 (Docker before 1.10), push the image again"
@@ -132,7 +132,8 @@ impl PullError {
         }
     }
 
-    /// Separates TLS errors, which the user must correct, from network errors, which may pass.
+    /// Classifies a transport error. TLS errors need a fix by the user, while network errors may be
+    /// transient.
     pub(super) fn transport(error: reqwest::Error, image: &ImageReference) -> PullError {
         use rustls::CertificateError::{ExpiredContext, NotValidYetContext, UnknownIssuer};
         use rustls::Error::{InvalidCertificate, InvalidMessage};
@@ -170,7 +171,7 @@ impl PullError {
     }
 }
 
-/// The innermost cause of a network error. It omits the URL, which may be a signed one.
+/// Describes the root cause of a network error. Omits the URL, which may be presigned.
 pub(super) fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     match find_in_chain::<io::Error>(&error).map(io::Error::kind) {
@@ -188,14 +189,14 @@ pub(super) fn root_cause(error: reqwest::Error) -> String {
     }
 }
 
-/// Finds the first cause of a certain type.
+/// Finds the first error of type `E` in the source chain.
 fn find_in_chain<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
-        // `source` of an IO error skips the error that it wraps.
+        // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
         next = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
             Some(inner) => Some(inner),
             None => error.source(),
@@ -204,7 +205,8 @@ fn find_in_chain<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Op
     None
 }
 
-/// The message on one line and without control characters: a registry may send a page of HTML.
+/// Collapses a message to one line without control characters, because a registry may respond with
+/// an HTML page.
 fn one_line(message: &str) -> String {
     let words = message.split(|c: char| c.is_whitespace() || c.is_control());
     match words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ") {

@@ -46,7 +46,7 @@ pub struct RegistryConfig {
     /// Registries, in addition to loopback, that use plain HTTP or unverified certificates:
     /// `host:port`, or `host` for all ports. Only content addressed by digest is verified for them.
     pub insecure_registries: Vec<String>,
-    /// A file as `docker login` writes it. `None` = anonymous everywhere.
+    /// Path of a Docker config, as written by `docker login`. `None` means anonymous access.
     pub docker_config: Option<PathBuf>,
     pub http_client: HttpClientFactory,
 }
@@ -54,15 +54,15 @@ pub struct RegistryConfig {
 /// Pulls images.
 pub struct Registry {
     config: RegistryConfig,
-    /// Sessions of pulls that the network interrupted: the next pull uses the layers that they
-    /// fetched.
+    /// Sessions of pulls that failed with a transient error, retained so that the next pull can
+    /// reuse their layers.
     unfinished: Mutex<Vec<(Instant, AsyncSession)>>,
 }
 
-/// The work of an interrupted pull is kept for this long.
+/// How long the layers of an interrupted pull are retained.
 const UNFINISHED_RETENTION: Duration = Duration::from_secs(10 * 60);
 
-/// Called with lines for the user, one per step.
+/// Callback that receives one user-facing line per step.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 impl Registry {
@@ -70,13 +70,14 @@ impl Registry {
         Registry { config, unfinished: Mutex::default() }
     }
 
-    /// Pulls an image. If the store has one of that name, only its digest is checked first.
+    /// Pulls an image. If the store already has the reference, first checks whether its digest has
+    /// changed.
     ///
-    /// A `login` is preferred to the credentials of the node. `progress` gets one line per step. If
-    /// the future is dropped, nothing of the pull stays.
+    /// `login` takes precedence over the node's credentials. Calls `progress` with one line per
+    /// step. Dropping the future discards everything that the pull fetched.
     ///
     /// # Errors
-    /// [`PullError::NotFound`] if the registry does not have the image; the store is then
+    /// [`PullError::NotFound`] if the registry does not have the image. The store is left
     /// unchanged.
     pub async fn pull(
         &self,
@@ -87,8 +88,8 @@ impl Registry {
     ) -> Result<Image, PullError> {
         let pull = self.begin(store, reference, login).await?;
         let result = pull.run(progress).await;
-        // When one layer fails, others may still be written: wait, so that their files are removed,
-        // too.
+        // After one layer fails, others may still be writing. Wait so that their files are cleaned
+        // up too.
         pull.bench.idle().await;
         let broke_off = result.as_ref().is_err_and(PullError::is_transient);
         let over: Vec<AsyncSession> = {
@@ -173,7 +174,7 @@ struct Resolved {
     manifest: Manifest,
     digest: Digest,
     index_digest: Option<Digest>,
-    /// The manifest and the indexes that led to it.
+    /// The manifest and the indexes through which it was resolved.
     documents: Vec<Vec<u8>>,
 }
 
@@ -197,9 +198,9 @@ impl Pull {
         }
         let count = resolved.manifest.layers.len();
         let pairs = config.rootfs.diff_ids.iter().zip(&resolved.manifest.layers).enumerate();
-        // Collected before the stream is made: a closure inside the stream would not be general
-        // enough over lifetimes for callers that need this future to be `Send`, as every task of
-        // the agent does.
+        // Collect the futures first. A closure inside the stream triggers a higher-ranked lifetime
+        // error in callers that need this future to be `Send`, which includes every async task in
+        // the agent.
         let layers: Vec<_> = pairs
             .map(|(number, (diff_id, descriptor))| {
                 let step = format!("{reference}: layer {} of {count}", number + 1);
@@ -230,7 +231,7 @@ impl Pull {
         }
     }
 
-    /// The cached image, if the registry still has the same digest under its name.
+    /// Returns the cached image if the reference still resolves to the same digest at the registry.
     async fn unchanged(&self) -> Result<Option<Image>, PullError> {
         let name = self.name.clone();
         let cached = self.work(move |session| Ok(session.store().find(&name))).await?;
@@ -239,7 +240,7 @@ impl Pull {
         Ok((image.digest == digest || image.index_digest == Some(digest)).then_some(image))
     }
 
-    /// Runs work that needs the session on a thread that may block.
+    /// Runs `work` with the session on a blocking thread.
     async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Session) -> Result<T, PullError> + Send + 'static,
@@ -247,7 +248,7 @@ impl Pull {
         self.bench.work(work).await
     }
 
-    /// Follows indexes to the manifest for this machine.
+    /// Follows indexes to the manifest for the host platform.
     async fn resolve(&self, host: &Platform) -> Result<Resolved, PullError> {
         let in_document = |source| PullError::Document { reference: self.name.to_string(), source };
         let mut version = self.version();
@@ -331,8 +332,7 @@ impl Pull {
         progress(format!("{step}: unpacking"));
         let wanted = diff_id.clone();
         let work = move |session: &Session| {
-            // The work holds the lock: if this pull is dropped now, the work still ends
-            // undisturbed.
+            // The closure holds the lock, so that unpacking can finish even if the pull is dropped.
             let _held = held;
             let unpacked = session.unpack(&staged.path, &wanted)?;
             session.publish_blob(&staged)?;

@@ -18,7 +18,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 const ACCEPTED: [&str; 4] = [OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LIST];
-/// Longest `Retry-After` that a pull waits for. With a longer one it fails and reports the delay.
+/// Maximum `Retry-After` that a pull honours. If the delay is longer, the pull fails and reports
+/// it.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Retry delays for a document. They are short because nothing has been transferred yet and the
 /// caller may have a cached image.
@@ -41,7 +42,8 @@ impl Retries {
         Self { delays: pauses_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
     }
 
-    /// Waits before the next try, or returns the error, if it is final or no tries are left.
+    /// Waits before the next attempt. Returns the error if it is permanent or the retries are
+    /// exhausted.
     async fn after(&mut self, error: PullError) -> Result<(), PullError> {
         let requested = error.retry_after().unwrap_or_default();
         if !error.is_transient() || requested > self.retry_after_max {
@@ -72,8 +74,8 @@ fn announced_digest(response: &Response) -> Option<Digest> {
     response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }
 
-/// The digest of a manifest from a HEAD request, which registries do not count as a pull. `None`
-/// if the registry does not report it.
+/// Fetches a manifest's digest with a HEAD request, which registries do not count as a pull.
+/// Returns `None` if the registry does not report the digest.
 pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Digest>, PullError> {
     // The caller has a cached image to fall back to, so it does not wait for a rate limit.
     let mut tries =
@@ -81,7 +83,7 @@ pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Dig
     loop {
         match request_manifest(pull, Method::HEAD, version).await {
             Ok(response) => return Ok(announced_digest(&response)),
-            // The GET that follows has a body that explains the refusal.
+            // Let the subsequent GET report the error, because its body explains the rejection.
             Err(error) if !error.is_transient() => return Ok(None),
             Err(error) => tries.after(error).await?,
         }
@@ -114,7 +116,7 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
     }
 }
 
-/// Fetches a blob into the session's directory and compares it with its descriptor.
+/// Downloads a blob into the session's directory and verifies it against its descriptor.
 pub(super) async fn fetch_blob(
     pull: &Pull,
     descriptor: &Descriptor,
@@ -159,8 +161,8 @@ async fn new_writer(pull: &Pull) -> Result<BlobWriter, PullError> {
     pull.work(|session| Ok(session.stage()?)).await
 }
 
-/// Copies until the end of the stream. The outer error is final; with the inner one the writer has
-/// all that came before the error.
+/// Copies the response body to `writer`. The outer error is fatal. After an inner error, the writer
+/// holds all data received so far.
 async fn copy(
     pull: &Pull,
     mut writer: BlobWriter,
@@ -181,7 +183,7 @@ async fn copy(
         while let Some(piece) = response.chunk().await.map_err(interrupted)? {
             bytes += piece.len() as u64;
             if bytes > size {
-                // Stop at the promised size: an endless body would fill the disk.
+                // Stop at the announced size, because an endless body would fill the disk.
                 let what = what.to_owned();
                 let error = StoreError::SizeMismatch { what, expected: size, actual: bytes };
                 return Err(error.into());
@@ -192,7 +194,7 @@ async fn copy(
         }
         Ok(())
     };
-    // The reading future owns the sender: when it ends, the writing one ends, too.
+    // The reader owns the sender, so the writer stops when the reader does.
     let (written, read) = tokio::join!(writing, reading);
     Ok((written?, read))
 }

@@ -12,7 +12,7 @@ pub(crate) struct Stopped;
 
 pub(crate) struct AsyncSession {
     session: Arc<Session>,
-    /// Every piece of work holds a read lock, so that others can wait for its end.
+    /// Each blocking operation holds a read lock, so taking the write lock waits for all of them.
     busy: Arc<RwLock<()>>,
 }
 
@@ -30,7 +30,7 @@ impl AsyncSession {
         &self.session
     }
 
-    /// Runs work that needs the session.
+    /// Runs `work` with the session on a blocking thread.
     pub(crate) async fn work<T, E>(
         &self,
         work: impl FnOnce(&Session) -> Result<T, E> + Send + 'static,
@@ -50,12 +50,12 @@ impl AsyncSession {
         .await
     }
 
-    /// Waits until no work runs.
+    /// Waits for all outstanding work to finish.
     pub(crate) async fn idle(&self) {
         drop(self.busy.write().await);
     }
 
-    /// Waits until no work runs, then removes what was not committed.
+    /// Waits for outstanding work, then removes uncommitted content.
     pub(crate) async fn end(self) -> Result<(), Stopped> {
         self.idle().await;
         blocking(move || {

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 impl Store {
-    /// Remove an image's name; its content is removed by the next [`Store::sweep`]. Returns whether
-    /// there was such an image.
+    /// Removes an image from the index and returns whether it existed. The next [`Store::sweep`]
+    /// removes its content.
     ///
     /// # Errors
-    /// The index cannot be written; the image then stays.
+    /// The index cannot be written. The image is not removed.
     pub fn remove(&self, reference: &ImageReference) -> Result<bool, StoreError> {
         let mut state = self.state();
         let mut images = state.index.images.clone();

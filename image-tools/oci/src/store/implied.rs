@@ -1,6 +1,7 @@
-//! Directories without an entry in a layer's archive, which exist because something is in them. A
-//! container must see them with the owner and mode of the layers below, but overlayfs shows those
-//! of the topmost layer.
+//! Tracks implicit directories: parents of archive entries that have no entry of their own.
+//!
+//! A container must see them with the owner and mode from the lower layers, but overlayfs shows the
+//! metadata of the topmost layer.
 
 use super::{Image, Object, Store, StoreError, failed};
 use crate::digest::Digest;
@@ -15,7 +16,7 @@ pub(super) const IMPLIED: &str = "implied";
 /// Owner and mode of a directory in an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryOwner {
-    /// Absolute, in the container.
+    /// Absolute path inside the container.
     pub path: PathBuf,
     pub mode: u32,
     pub uid: u32,
@@ -27,7 +28,7 @@ impl Store {
         self.path(&Object::Layer(diff_id.clone())).with_extension(IMPLIED)
     }
 
-    /// Save which directories of a layer have no entry.
+    /// Saves the list of a layer's implicit directories.
     pub(super) fn save_implied(
         &self,
         diff_id: &Digest,
@@ -47,7 +48,7 @@ impl Store {
         names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
     }
 
-    /// Owners and modes of the directories for which the topmost layer has no entry.
+    /// Returns the owners and modes of directories that are implicit in their topmost layer.
     pub fn directory_owners(&self, image: &Image) -> Vec<DirectoryOwner> {
         // Topmost first.
         let layers: Vec<(PathBuf, BTreeSet<PathBuf>)> = image

@@ -18,7 +18,7 @@ const VERSION: u32 = 1;
 /// An image in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// In full: `docker.io/library/nginx:latest`.
+    /// The normalised reference, such as `docker.io/library/nginx:latest`.
     pub reference: String,
     /// Manifest digest, or the configuration digest for `docker save` archives, which have no
     /// manifest.
@@ -26,14 +26,14 @@ pub struct Image {
     /// Digest of the multi-platform index from which the manifest was selected.
     pub index_digest: Option<Digest>,
     pub config_digest: Digest,
-    /// `linux/arm/v7`.
+    /// For example `linux/arm/v7`.
     pub platform: String,
-    /// Bottom first, as manifests list them.
+    /// Bottom layer first, in manifest order.
     pub layers: Vec<Layer>,
     pub config: RunConfig,
     /// Unpacked bytes; shared layers count in full.
     pub size_bytes: u64,
-    /// When the image came into this store, in seconds since 1970.
+    /// When the image was added to this store, in Unix seconds.
     pub created_unix_s: u64,
 }
 
@@ -81,7 +81,8 @@ impl Index {
         Ok(Index { images: named.collect() })
     }
 
-    /// Replaces the file: after a crash, either the old one or the new one is there.
+    /// Replaces the index file atomically, so that a crash leaves either the old or the new
+    /// version.
     pub(super) fn write(&self, path: &Path, temporary: &Path) -> Result<(), StoreError> {
         let file = IndexFile { version: VERSION, images: self.images.values().cloned().collect() };
         let bytes = serde_json::to_vec_pretty(&file)
@@ -106,7 +107,7 @@ impl Index {
         })
     }
 
-    /// True if an image needs this object.
+    /// Whether any image references this object.
     pub(super) fn references(&self, object: &Object) -> bool {
         self.images.values().any(|image| match object {
             Object::Layer(digest) => image.layers.iter().any(|layer| layer.diff_id == *digest),

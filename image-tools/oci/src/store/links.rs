@@ -1,7 +1,8 @@
-//! Hard links from a layer to files of the layers below it.
+//! Hard links from a layer to files in lower layers.
 //!
-//! Layers are unpacked separately, so that images can share them; such a link is made when the
-//! layers of an image are complete. The file is then in both layers, and needs its space only once.
+//! Layers are unpacked separately so that images can share them, so these links are created only
+//! after all layers of an image are unpacked. The file then appears in both layers but is stored
+//! once.
 
 use super::{Image, Object, Store, StoreError, failed};
 use crate::digest::Digest;
@@ -33,7 +34,7 @@ impl Store {
         self.path(&Object::Layer(diff_id.clone())).with_extension(LINKS)
     }
 
-    /// Save the links of a layer whose targets are in layers below.
+    /// Saves a layer's hard links to files in lower layers.
     pub(super) fn save_links(
         &self,
         diff_id: &Digest,
@@ -48,7 +49,7 @@ impl Store {
         std::fs::write(&path, names.join(&0)).map_err(failed("failed to write", &path))
     }
 
-    /// Make the links of an image's layers to files of the layers below.
+    /// Creates the hard links from each layer of an image to files in its lower layers.
     pub(super) fn link_below(&self, image: &Image) -> Result<(), StoreError> {
         for (above, layer) in image.layers.iter().enumerate() {
             let path = self.links_file(&layer.diff_id);
@@ -97,7 +98,7 @@ fn create_link(
     let parent = parent.map_err(linking())?;
     match rustix::fs::linkat(&*from, &file, &*parent, name, AtFlags::empty()) {
         Ok(()) => Ok(()),
-        // Another image has made this link, perhaps with other layers below.
+        // Another image already created this link, possibly over different lower layers.
         Err(rustix::io::Errno::EXIST) => {
             match same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(linking())? {
                 true => Ok(()),
@@ -108,7 +109,8 @@ fn create_link(
     }
 }
 
-/// Finds a file as a container with these layers would, the topmost first.
+/// Looks up a file as a container with these layers would see it. `layers` is ordered topmost
+/// first.
 fn find(layers: &[PathBuf], names: &[OsString]) -> io::Result<Option<(Arc<OwnedFd>, OsString)>> {
     for layer in layers {
         match lookup(&mut RootDir::open(layer)?, names)? {
@@ -139,7 +141,7 @@ fn lookup(root: &mut RootDir, names: &[OsString]) -> io::Result<Lookup> {
     Ok(Lookup::Hidden)
 }
 
-/// Whether both names mean the same file, or files with the same content.
+/// Whether both names refer to the same file, or to files with identical content.
 fn same_content(
     a_parent: BorrowedFd<'_>,
     a: &OsStr,

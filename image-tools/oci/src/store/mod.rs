@@ -1,20 +1,20 @@
-//! The content store: blobs, unpacked layers and the index of images under one directory.
+//! The content store, which holds blobs, unpacked layers and the image index in one directory.
 //!
 //! ```text
-//! lock                   held (flock) while a process has the store open
-//! images.json            reference -> image; replaced by rename, with fsync
-//! blobs/sha256/<hex>     manifests, configs and layers as they came: kept, so that other nodes
-//!                        can fetch from this one what they can verify by the same digest
-//! partial/<hex>          a blob on its way from another node, continued at its length
-//! layers/<hex>/          one layer unpacked, named by its diff id, shared between images
-//! */<hex>.pending        marks content no image of the index is known to need yet
-//! tmp/                   everything unfinished; emptied when the store is opened
+//! lock                   locked (flock) while a process has the store open
+//! images.json            maps references to images; replaced by rename, with fsync
+//! blobs/sha256/<hex>     manifests, configs and layers as received, retained so that peers can
+//!                        fetch them and verify them by the same digest
+//! partial/<hex>          a blob being fetched from a peer; the transfer resumes at its length
+//! layers/<hex>/          an unpacked layer, named by its diff ID and shared between images
+//! */<hex>.pending        marks content that no indexed image is known to reference yet
+//! tmp/                   work in progress; emptied when the store is opened
 //! ```
 //!
-//! Owns the order of writes: content is verified in `tmp/`, marked as pending, renamed into place,
-//! and only then named by the index. So a crash leaves temporary or pending files, which the next
-//! open removes. Layers that no image needs any more stay until [`Store::sweep`]: containers may
-//! use them.
+//! Writes follow a fixed order: content is verified in `tmp/`, marked as pending, renamed into
+//! place, and only then added to the index. A crash therefore leaves only temporary or pending
+//! files, which the next open removes. Unreferenced layers remain until [`Store::sweep`], because
+//! containers may still use them.
 
 mod async_session;
 mod gc;
@@ -110,7 +110,7 @@ pub(crate) fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Er
     }
 }
 
-/// A part of the store that images share.
+/// Content that images can share.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Object {
     Blob(Digest),
@@ -123,7 +123,7 @@ type LayerLock = tokio::sync::Mutex<()>;
 pub struct Store {
     root: PathBuf,
     state: Mutex<State>,
-    /// One per layer that is being added, so that two loads do not unpack it twice.
+    /// One lock per layer being added, so that concurrent loads do not unpack the same layer twice.
     layer_locks: Mutex<HashMap<Digest, Weak<LayerLock>>>,
     next_session: AtomicU64,
     limit_bytes: Option<u64>,
@@ -132,20 +132,20 @@ pub struct Store {
 
 struct State {
     index: Index,
-    /// How many unfinished loads need an object.
+    /// Number of in-progress loads that have claimed each object.
     claims: HashMap<Object, usize>,
 }
 
 impl Store {
-    /// Opens the store, creates it if it is missing, and removes what a crash left.
+    /// Opens or creates the store, and cleans up after any earlier crash.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if another process has opened it.
+    /// [`StoreError::InUse`] if another process has the store open.
     pub fn open(root: &Path) -> Result<Arc<Store>, StoreError> {
         Store::open_limited(root, None)
     }
 
-    /// Opens the store with a fixed limit for the bytes of one load, in place of the free disk
+    /// Opens the store with a fixed byte limit per load, instead of a limit based on free disk
     /// space.
     pub(crate) fn open_limited(
         root: &Path,
@@ -185,10 +185,10 @@ impl Store {
         self.state().index.images.values().cloned().collect()
     }
 
-    /// Finds an image if all its layers are here.
+    /// Finds an image, provided that all its layers exist locally.
     ///
-    /// A digest matches an image of the same repository that has it, or that was chosen from an
-    /// index with this digest.
+    /// A digest reference matches an image in the same repository by either its own digest or the
+    /// digest of its multi-platform index.
     pub fn find(&self, reference: &ImageReference) -> Option<Image> {
         let image = {
             let state = self.state();
@@ -198,10 +198,10 @@ impl Store {
         self.layer_dirs(&image).iter().all(|dir| dir.is_dir()).then_some(image)
     }
 
-    /// The directories of an image's layers, topmost first, as overlayfs needs them.
+    /// Returns the directories of an image's layers in overlayfs order, topmost first.
     ///
-    /// A layer that occurs twice is in the list once, at its upper place: overlayfs does not accept
-    /// a directory twice, and the upper occurrence hides the lower one.
+    /// A repeated layer is listed only at its topmost position. overlayfs rejects duplicate
+    /// directories, and the upper occurrence would hide the lower one anyway.
     pub fn layer_dirs(&self, image: &Image) -> Vec<PathBuf> {
         let mut dirs: Vec<PathBuf> = Vec::new();
         for layer in image.layers.iter().rev() {
@@ -245,11 +245,13 @@ impl Store {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change under the lock is complete before anything can panic.
+        // Poisoning is harmless, because each change under the lock completes before anything can
+        // panic.
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The lock of one layer; held from before the layer is searched until it is in place.
+    /// Returns a layer's lock. Hold it from before checking for the layer until the layer is
+    /// published.
     pub(crate) fn layer_lock(&self, diff_id: &Digest) -> Arc<LayerLock> {
         let mut locks = self.layer_locks.lock().unwrap_or_else(|p| p.into_inner());
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -265,7 +267,8 @@ impl Store {
         *self.state().claims.entry(object.clone()).or_default() += 1;
     }
 
-    /// Ends a claim, and removes content that no other load claims and no image names.
+    /// Releases a claim, and removes the content if no other load claims it and no image references
+    /// it.
     fn release(&self, object: &Object) {
         let mut state = self.state();
         if let Some(count) = state.claims.get_mut(object) {
@@ -296,8 +299,8 @@ impl Store {
         }
     }
 
-    /// Moves verified content to the place that its digest names. Does nothing if it is already
-    /// there.
+    /// Moves verified content to its content-addressed path. Does nothing if the content already
+    /// exists.
     fn publish(&self, staged: &Path, object: &Object) -> Result<(), StoreError> {
         let _state = self.state();
         let place = self.path(object);
@@ -309,13 +312,14 @@ impl Store {
         std::fs::rename(staged, &place).map_err(failed("failed to move content to", &place))
     }
 
-    /// Adds images to the index; afterwards they survive a power failure.
+    /// Adds images to the index durably, so that they survive a power failure.
     fn commit(&self, images: &[Image], objects: &[Object]) -> Result<(), StoreError> {
         for image in images {
             self.link_below(image)?;
         }
         let root = File::open(&self.root).map_err(failed("failed to open", &self.root))?;
-        // One call for thousands of files; to sync each of them would take minutes on an SD card.
+        // Sync the whole file system once. Syncing thousands of files individually takes minutes on
+        // an SD card.
         rustix::fs::syncfs(&root)
             .map_err(|error| failed("failed to sync", &self.root)(error.into()))?;
         let mut state = self.state();
@@ -327,13 +331,14 @@ impl Store {
         next.write(&self.root.join(INDEX_FILE), &self.root.join("tmp/images.json"))?;
         state.index = next;
         for object in objects {
-            // If a marker stays, the next open removes it, because the index names the object.
+            // A leftover marker is harmless: the index references the object, so the next open
+            // removes only the marker.
             let _ = std::fs::remove_file(self.marker(object));
         }
         Ok(())
     }
 
-    /// Removes temporary files, and pending content that the index does not name.
+    /// Removes temporary files, and pending content that the index does not reference.
     fn recover(&self) -> Result<(), StoreError> {
         self.sweep_partials()?;
         let tmp = self.root.join("tmp");

@@ -15,12 +15,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum number of retained files. The least recently written are removed first.
 const PARTIALS_MAX: usize = 256;
-/// Age at which a file is removed. By the wall clock: if it is wrong, a transfer starts from the
-/// beginning.
+/// Age at which a partial file is removed. Measured by the wall clock, since a wrong clock only
+/// restarts a transfer.
 const STALE_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Longest wait for an earlier writer of a file.
+/// Maximum time to wait for a previous writer to release the file.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two tries to lock a file.
+/// Delay between attempts to lock a file.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 const READ_BUFFER_BYTES: usize = 128 * 1024;
 
@@ -32,8 +32,7 @@ pub(crate) struct Partial {
 }
 
 impl Partial {
-    /// Opens the part of a blob that is here, or creates an empty file. Reads all of it, for the
-    /// digest.
+    /// Opens or creates a blob's partial file, and hashes any existing content.
     pub(crate) fn open(store: &Store, blob: &Digest) -> Result<Partial, StoreError> {
         let path = store.partial_path(blob);
         let mut file = lock(&path)?;
@@ -54,7 +53,7 @@ impl Partial {
         self.resumed
     }
 
-    /// Removes the content, to begin again.
+    /// Truncates the file to restart the transfer.
     pub(crate) fn restart(self) -> Result<Partial, StoreError> {
         let BlobWriter { mut file, path, .. } = self.writer;
         let emptied = file.set_len(0).and_then(|()| io::Seek::rewind(&mut file));
@@ -68,13 +67,13 @@ impl Partial {
         Digest::from_hasher(self.writer.hasher.clone())
     }
 
-    /// Ends writing. The file stays where it is until it is published.
+    /// Finishes writing. The file stays in `partial/` until it is published.
     pub(crate) fn finish(self) -> Staged {
         self.writer.finish()
     }
 }
 
-/// Opens the file and locks it. A transfer that was given up may still write its last piece.
+/// Opens and locks the file. A cancelled transfer may still be writing its last chunk.
 fn lock(path: &Path) -> Result<File, StoreError> {
     let until = Instant::now() + LOCK_TIMEOUT;
     loop {
@@ -113,7 +112,7 @@ impl Store {
         self.root.join("partial").join(blob.hex())
     }
 
-    /// Removes files that no transfer has continued. A blob with a claim is in use.
+    /// Removes abandoned partial files. Claimed blobs are in use and are skipped.
     pub(crate) fn sweep_partials(&self) -> Result<(), StoreError> {
         let now = SystemTime::now();
         let mut kept: Vec<(SystemTime, PathBuf)> = Vec::new();

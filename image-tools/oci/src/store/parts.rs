@@ -10,7 +10,7 @@ use crate::reference::ImageReference;
 use std::fs::File;
 use std::io;
 
-/// A blob in the store that lists it.
+/// The digest and size of a blob in the source store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
     pub digest: Digest,
@@ -24,50 +24,49 @@ pub struct LayerPart {
     pub blob: Blob,
 }
 
-/// All parts of an image.
+/// The blobs that make up an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts {
-    /// Platform of the machine that has the image, in the form of [`Image::platform`].
+    /// Platform of the node that has the image, in the format of [`Image::platform`].
     pub host: String,
     pub config: Blob,
-    /// `None` for archives of `docker save`, whose images are named by the digest of their
-    /// configuration.
+    /// `None` for images from `docker save` archives, which are identified by their config digest.
     pub manifest: Option<Blob>,
-    /// The multi-platform index from which the manifest was chosen, if it is kept.
+    /// The multi-platform index from which the manifest was selected, if it was retained.
     pub index: Option<Blob>,
     /// Bottom first.
     pub layers: Vec<LayerPart>,
-    /// Seconds since 1970 when the image came into the cluster.
+    /// When the image was added to the cluster, in Unix seconds.
     pub created_unix_s: u64,
 }
 
 impl Parts {
-    /// The digest that names the image.
+    /// Returns the digest that identifies the image.
     pub fn digest(&self) -> &Digest {
         &self.manifest.as_ref().unwrap_or(&self.config).digest
     }
 
-    /// Bytes of all layers, as they are transferred.
+    /// Returns the total transfer size of all layers in bytes.
     pub fn layer_bytes(&self) -> u64 {
         self.layers.iter().fold(0, |sum, layer| sum.saturating_add(layer.blob.size))
     }
 }
 
 impl Store {
-    /// The parts of an image, if all their blobs are here. Blocks briefly.
+    /// Returns the parts of an image if all its blobs exist locally. Blocks briefly.
     pub fn parts(&self, reference: &ImageReference) -> Option<Parts> {
         self.parts_of(&self.find(reference)?)
     }
 
-    /// The images that other nodes can fetch completely from here. Blocks briefly.
+    /// Returns the images that peers can fetch in full from this store. Blocks briefly.
     pub fn complete_images(&self) -> Vec<Image> {
         self.images().into_iter().filter(|image| self.parts_of(image).is_some()).collect()
     }
 
-    /// Opens a blob for reading; returns its size, too. Blocks briefly.
+    /// Opens a blob for reading and returns it with its size. Blocks briefly.
     ///
     /// # Errors
-    /// The blob is here and cannot be opened.
+    /// The blob exists but cannot be opened.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<(File, u64)>, StoreError> {
         let path = self.path(&Object::Blob(digest.clone()));
         let file = match File::open(&path) {
@@ -100,7 +99,7 @@ impl Store {
         })
     }
 
-    /// A blob that is here and unpacks to the layer, from any image.
+    /// Finds a local blob, from any image, that unpacks to the layer.
     pub(crate) fn other_blob(&self, diff_id: &Digest) -> Option<Digest> {
         let state = self.state();
         let layers = state.index.images.values().flat_map(|image| &image.layers);

@@ -81,18 +81,18 @@ impl Session {
         &self.budget
     }
 
-    /// Moves staged content to its place among the blobs.
+    /// Moves staged content into the blob store.
     pub(crate) fn publish_blob(&self, staged: &Staged) -> Result<(), StoreError> {
         let object = Object::Blob(staged.digest.clone());
         self.claim(&object);
         self.store.publish(&staged.path, &object)?;
-        // A part that another transfer of this blob left is not needed any more; mostly there is
-        // none.
+        // Remove any partial file from another transfer of this blob. Usually there is none.
         let _ = std::fs::remove_file(self.store.partial_path(&staged.digest));
         Ok(())
     }
 
-    /// The unpacked size of a layer, if it is already here. Claim and lock the layer before.
+    /// Returns the unpacked size of a layer if it already exists. The caller must hold the layer's
+    /// claim and lock.
     pub(crate) fn present_layer(&self, diff_id: &Digest) -> Option<u64> {
         let dir = self.store.path(&Object::Layer(diff_id.clone()));
         if !dir.is_dir() {
@@ -102,8 +102,8 @@ impl Session {
         Some(known.unwrap_or_else(|| tree_bytes(&dir)))
     }
 
-    /// Unpacks an archive whose content must have this diff id, and moves the layer into place. The
-    /// caller holds the layer's claim and lock.
+    /// Unpacks a layer archive, verifies it against `diff_id`, and publishes the layer. The caller
+    /// must hold the layer's claim and lock.
     pub(crate) fn unpack(&self, archive: &Path, diff_id: &Digest) -> Result<Unpacked, StoreError> {
         let file = File::open(archive).map_err(failed("failed to open", archive))?;
         let reader = decompressed(file)
@@ -129,7 +129,7 @@ impl Session {
         Ok(unpacked)
     }
 
-    /// Reads the padding after the end of the archive, which is a part of the diff id, too.
+    /// Reads the padding after the end of the archive, because the diff ID covers it too.
     fn drain(&self, reader: &mut impl Read, diff_id: &Digest) -> Result<(), StoreError> {
         let mut buffer = [0; 8192];
         loop {
@@ -148,7 +148,7 @@ impl Session {
         }
     }
 
-    /// Adds the images to the index. Their content must be published through this session.
+    /// Adds the images to the index. Their content must have been published through this session.
     pub(crate) fn commit(&self, images: &[Image]) -> Result<(), StoreError> {
         let claims = self.claims.lock().unwrap_or_else(|p| p.into_inner()).clone();
         let named = Object::clone;
@@ -228,8 +228,8 @@ impl Staged {
     }
 }
 
-/// Adds up the files of a layer that the index does not name any more. Parts that cannot be read
-/// count as nothing: the number is only displayed.
+/// Sums the file sizes of a layer that is no longer in the index. Unreadable entries count as zero,
+/// because the result is only for display.
 fn tree_bytes(dir: &Path) -> u64 {
     let mut bytes = 0;
     let mut left = vec![dir.to_owned()];

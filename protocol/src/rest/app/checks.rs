@@ -1,4 +1,4 @@
-//! Checks in the canonical form: every field with its default is printed.
+//! Checks in the canonical JSON form, which includes fields that have their default value.
 
 use bramble_core::model::{Check, CheckProbe, HealthCheck, HealthCheckKind, ReadinessCheck};
 use serde::Serialize;
@@ -87,7 +87,7 @@ pub struct ReadinessCheckJson {
     pub preserve_last_response: bool,
 }
 
-/// Write a health check. `delaySeconds` belongs to every kind, as in Marathon's own output.
+/// Converts a health check to JSON. As in Marathon, every kind of check includes `delaySeconds`.
 pub fn health_check(check: &HealthCheck) -> HealthCheckJson {
     let command = check.command.clone().map(|value| LineJson { value });
     HealthCheckJson {

@@ -1,7 +1,7 @@
-//! Apps in JSON: Marathon's canonical form of 1.5 and later, in its key order.
+//! App JSON in the canonical form and key order of Marathon 1.5 and later.
 //!
-//! Unset keys are left out, and so are the empty collections that Marathon leaves out. `labels` and
-//! a container's `volumes` are always present, because clients use them without a check.
+//! Unset keys are omitted, as are the empty collections that Marathon omits. `labels` and a
+//! container's `volumes` are always included, because clients assume that they exist.
 
 mod checks;
 mod container;
@@ -22,7 +22,7 @@ use bramble_core::model::*;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// One app.
+/// An app definition in a response.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppJson {
@@ -185,7 +185,7 @@ pub enum UnreachableJson {
     },
 }
 
-/// Write an app in the canonical form.
+/// Converts an app to the canonical JSON form.
 pub fn canonical(app: &App) -> AppJson {
     AppJson {
         id: app.id.0.clone(),

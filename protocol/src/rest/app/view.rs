@@ -1,4 +1,4 @@
-//! An app with its present data in the cluster: Marathon's AppInfo.
+//! An app with its current runtime status (Marathon's `AppInfo`).
 
 use super::super::error::DeploymentRef;
 use super::super::task::{TaskFailureJson, TaskJson};
@@ -6,7 +6,7 @@ use super::{AppJson, canonical};
 use bramble_core::model::{App, DeploymentId, Task, TaskState};
 use serde::Serialize;
 
-/// Counts of an app's tasks. Tasks without health information are not counted in the last two.
+/// Task counts for an app. Tasks without health information count as neither healthy nor unhealthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     #[serde(rename = "tasksStaged")]
@@ -20,7 +20,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Count the tasks of one app.
+    /// Counts the tasks of one app.
     pub fn of<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Self {
         let mut counts = Self::default();
         for task in tasks {
@@ -38,7 +38,7 @@ impl Counts {
     }
 }
 
-/// Marathon's AppInfo: an app with its present data in the cluster.
+/// An app with its current runtime status (Marathon's `AppInfo`).
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppView {
@@ -55,7 +55,7 @@ pub struct AppView {
 }
 
 impl AppView {
-    /// An app with nothing embedded yet: the caller sets the requested fields.
+    /// Creates a view with nothing embedded. The caller fills in the requested fields.
     pub fn new(app: &App) -> Self {
         Self {
             app: canonical(app),

@@ -6,11 +6,11 @@ use serde_json::Value;
 enum Shape {
     /// Any value that is not an object or a list.
     Plain,
-    /// An object whose keys are chosen by the caller, with plain values.
+    /// An object with arbitrary keys and scalar values.
     Names,
     Object(&'static [(&'static str, Shape)]),
     List(&'static Shape),
-    /// Either of two.
+    /// Either of two shapes.
     Either(&'static Shape, &'static Shape),
 }
 
@@ -92,7 +92,8 @@ pub fn is_classic(request: &Value) -> bool {
 
 fn fits(value: &Value, shape: &Shape) -> bool {
     match (shape, value) {
-        // Clients of 0.7 left out unset keys; typed clients of later versions send them as null.
+        // 0.7 clients omitted unset keys, whereas typed clients for later versions send them as
+        // null.
         (_, Value::Null) => false,
         (Plain, value) => !value.is_object() && !value.is_array(),
         (Names, Value::Object(map)) => map.values().all(|v| fits(v, &Plain)),

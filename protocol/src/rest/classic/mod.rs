@@ -1,17 +1,20 @@
-//! The answer to `POST /v2/apps` as Marathon 0.7 gave it, byte for byte.
+//! Reproduces Marathon 0.7's response to `POST /v2/apps`, byte for byte.
 //!
-//! 0.7.6 answered with the app *as it was sent*: only the id and the dependencies were made
-//! absolute, and every key left out had its default. So the answer is built from the request, not
-//! from the stored app: `ports: [0]` stays `[0]`, and a later `GET` shows the assigned one.
+//! Marathon 0.7.6 echoed the app *as it was sent*, except that it made the ID and dependencies
+//! absolute and filled in defaults for omitted keys. The response is therefore built from the
+//! request instead of the stored app: `ports: [0]` stays `[0]`, and a later `GET` shows the
+//! assigned port.
 //!
-//! What the two golden replies leave open follows from their rules:
-//! * an unset key that holds one value prints `null` (as `cmd`, `user`, `container` do), so
-//!   `network`, `portMappings` and a health check's `command` do too;
-//! * an unset list prints `[]`, an unset map `{}`;
-//! * decimals are Java's doubles: `1.0`, `0.1`, `1.0E-4`;
-//! * keys without a default are printed in the order they were sent (`env`, `parameters`).
-//! * `parameters` prints the form that was sent: the object of 0.7 or the list its documentation
-//!   shows. Constraints and dependencies are sets: a repeated one is printed once.
+//! Cases that the two golden responses do not cover follow the same rules:
+//!
+//! * An unset single-valued key is `null`, like `cmd`, `user` and `container`. This applies to
+//!   `network`, `portMappings` and a health check's `command`.
+//! * An unset list is `[]`, and an unset map is `{}`.
+//! * Decimals are formatted as Java doubles: `1.0`, `0.1`, `1.0E-4`.
+//! * Keys without a default keep the order of the request (`env`, `parameters`).
+//! * `parameters` keeps the form of the request: either the 0.7 object or the list shown in
+//!   Marathon's documentation.
+//! * Constraints and dependencies are sets, so duplicates are removed.
 
 mod keys;
 mod write;

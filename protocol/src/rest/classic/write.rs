@@ -1,5 +1,5 @@
-//! Writing the 0.7 form. `parse` has checked the request, so no value has a wrong type; if one had,
-//! its default would be printed.
+//! Serializes the 0.7 response format. `parse` has already validated the request's types. A value
+//! of the wrong type would fall back to its default.
 
 use crate::timestamp;
 use bramble_core::model::{App, AppId};
@@ -15,7 +15,7 @@ impl Writer {
         Self { out: "{".into() }
     }
 
-    /// Append a key and a value that is already JSON.
+    /// Appends a key with an already serialized JSON value.
     fn raw(&mut self, key: &str, json: &str) {
         if self.out.len() > 1 {
             self.out.push(',');
@@ -127,7 +127,7 @@ fn health_check(value: &Value) -> String {
     w.close()
 }
 
-/// Operators are printed as 0.7 stored them: in capitals.
+/// Serializes a constraint with its operator in upper case, as 0.7 stored it.
 fn constraint(value: &Value) -> String {
     let parts: Vec<String> = value
         .as_array()
@@ -163,7 +163,7 @@ fn given(value: &Value) -> Option<&Value> {
     Some(value).filter(|v| !v.is_null())
 }
 
-/// A value as it was sent, or its default.
+/// Serializes a value as it was sent, or returns `default` if it is missing.
 fn plain(value: Option<&Value>, default: &str) -> String {
     value.map_or_else(|| default.to_string(), Value::to_string)
 }
@@ -174,7 +174,7 @@ fn list(value: Option<&Value>, item: impl Fn(&Value) -> String) -> String {
     format!("[{}]", items.join(","))
 }
 
-/// A list in which equal items are printed only once.
+/// Serializes a list without duplicates.
 fn set(value: Option<&Value>, item: impl Fn(&Value) -> String) -> String {
     let mut items: Vec<String> = Vec::new();
     for one in value.and_then(Value::as_array).into_iter().flatten().map(item) {
@@ -198,12 +198,12 @@ fn text(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// Write a number as Java's `Double.toString` does: always a fraction, and powers of ten outside
-/// of 10^-3 to 10^7.
+/// Formats a number like Java's `Double.toString`: always with a fractional part, and in scientific
+/// notation outside the range 10^-3 to 10^7.
 fn java_double(value: f64) -> String {
-    /// Below this Java writes a power of ten.
+    /// Java uses scientific notation below this value.
     const PLAIN_MIN: f64 = 1e-3;
-    /// From here on Java writes a power of ten.
+    /// Java uses scientific notation at or above this value.
     const PLAIN_MAX: f64 = 1e7;
     if value == 0.0 {
         return if value.is_sign_negative() { "-0.0".into() } else { "0.0".into() };

@@ -1,4 +1,5 @@
-//! Health, generic and readiness checks of a request, with their defaults (section 5).
+//! Parses health, generic and readiness checks, and applies their defaults (Marathon's contract,
+//! section 5).
 
 use super::network::port;
 use super::read::{self, Errors, Object};

@@ -1,4 +1,4 @@
-//! The container of a request (Marathon's contract, section 3.2), from the old and the new keys.
+//! Parses an app's container (Marathon's contract, section 3.2), including the legacy keys.
 
 use super::super::update::{ContainerUpdate, DockerNetwork, DockerUpdate};
 use super::constraint;
@@ -7,7 +7,7 @@ use super::read::{self, Errors, Object};
 use bramble_core::model::*;
 use serde_json::Value;
 
-/// MiB of a volume.
+/// Maximum size of a volume in MiB.
 const SIZE_MAX: u64 = 1 << 40;
 
 const KINDS: [(&str, ContainerKind); 2] =
@@ -59,7 +59,7 @@ fn docker(errors: &mut Errors, path: &str, value: &Value) -> Option<DockerUpdate
     })
 }
 
-/// `[{"key","value"}]`, or the object that 0.7 printed.
+/// Parses Docker parameters from a `[{"key","value"}]` list or from Marathon 0.7's object form.
 fn parameters(errors: &mut Errors, path: &str, value: &Value) -> Option<Vec<(String, String)>> {
     if let Value::Object(entries) = value {
         let read: Vec<Option<(String, String)>> = entries

@@ -1,4 +1,4 @@
-//! Groups: the tree in a request; each app in it is parsed like a single app.
+//! Parses the group tree in a request. Nested apps are parsed like standalone apps.
 
 use super::read::{self, Errors, Object};
 use super::{FACTOR_MAX, finish, read_app, version};
@@ -7,16 +7,16 @@ use crate::rest::group::GroupUpdate;
 use crate::rest::number::PPM;
 use serde_json::Value;
 
-/// Read a group with everything in it.
+/// Parses a group and all its members.
 ///
 /// # Errors
-/// Every wrong type and broken schema limit, at `/groups(0)/apps(1)/cmd` and the like.
+/// Returns every type error and schema violation, with paths such as `/groups(0)/apps(1)/cmd`.
 pub fn group_update(body: &Value) -> Result<GroupUpdate, Vec<FieldError>> {
     let mut errors = Errors::default();
     finish(group(&mut errors, "", body), errors)
 }
 
-/// Read the body of `PATCH /v2/groups/{id}`: whether apps must use the group's role.
+/// Parses the body of `PATCH /v2/groups/{id}`, which sets whether apps must use the group's role.
 ///
 /// # Errors
 /// `enforceRole` is missing or not a boolean.

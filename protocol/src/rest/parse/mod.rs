@@ -1,8 +1,7 @@
 //! Parses requests into [`AppUpdate`]: checks types and schema limits, and reports every error with
 //! its path.
 //!
-//! Rules between fields (which ones exclude each other, which ones must exist) are not checked
-//! here.
+//! Cross-field rules, such as mutually exclusive or required fields, are not checked here.
 
 mod checks;
 mod container;
@@ -26,29 +25,28 @@ use bramble_core::model::*;
 use read::{Errors, Object};
 use serde_json::Value;
 
-/// Largest number of cores for an app: more than any machine has, but small enough that sums never
-/// overflow.
+/// Maximum cores for an app. More than any node has, but small enough that sums never overflow.
 const CPUS_MAX: u64 = 1_000_000;
 /// Largest size in MiB that an app may request (2^40 MiB = 1 EiB).
 const MIB_MAX: u64 = 1 << 40;
-/// Largest number of seconds in an interval, and largest count (Marathon's 32-bit integers).
+/// Maximum for counts and for intervals in seconds. Marathon stores both as 32-bit integers.
 const INT_MAX: u64 = i32::MAX as u64;
 /// Largest factor or ratio.
 const FACTOR_MAX: u64 = 1000;
 
-/// Read one app definition or update.
+/// Parses an app definition or update.
 ///
 /// # Errors
-/// Every wrong type and broken schema limit.
+/// Returns every type error and schema violation.
 pub fn app_update(body: &Value) -> Result<AppUpdate, Vec<FieldError>> {
     let mut errors = Errors::default();
     finish(read_app(&mut errors, "", body), errors)
 }
 
-/// Read an array of apps (`PUT` and `PATCH /v2/apps`).
+/// Parses an array of apps (`PUT` and `PATCH /v2/apps`).
 ///
 /// # Errors
-/// Every wrong type and broken schema limit, at `/(0)/id` and the like.
+/// Returns every type error and schema violation, with paths such as `/(0)/id`.
 pub fn app_updates(body: &Value) -> Result<Vec<AppUpdate>, Vec<FieldError>> {
     let mut errors = Errors::default();
     let updates = read::list(&mut errors, "/", body, read_app);

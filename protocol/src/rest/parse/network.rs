@@ -1,4 +1,4 @@
-//! Networks and ports of a request.
+//! Parses the networks and ports in a request.
 
 use super::super::update::{DiscoveryPort, IpAddressUpdate, NetworkMode, NetworkUpdate};
 use super::read::{self, Errors, Object};

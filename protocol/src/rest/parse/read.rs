@@ -1,4 +1,4 @@
-//! Reads JSON values and collects all errors, with path and Marathon's code.
+//! Reads JSON values and collects all errors, each with its path and Marathon error code.
 
 use super::super::error::FieldError;
 use super::super::number::{self, ConversionError};
@@ -6,20 +6,20 @@ use super::super::update::Field;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Largest number of errors for one request; more would only repeat the same.
+/// Maximum errors reported per request. Further errors would only be repetitive.
 const ERRORS_MAX: usize = 200;
 
 /// The errors found so far.
 #[derive(Default)]
 pub(super) struct Errors {
     pub(super) found: Vec<FieldError>,
-    /// The paths of all keys that were not read yet, if the caller wants them.
+    /// Paths of the keys that have not been read yet. Tracked only if the caller enables it.
     pub(super) unread: Option<BTreeSet<String>>,
 }
 
 impl Errors {
-    /// Add an error, with an explanation if the code alone is not clear. Returns `None`, so that a
-    /// reader can return the result directly.
+    /// Adds an error, with a hint if the code is not self-explanatory. Always returns `None`, so
+    /// that a parser can return the result directly.
     pub(super) fn add<T>(&mut self, path: &str, code: &str, fix: Option<String>) -> Option<T> {
         if self.found.len() < ERRORS_MAX {
             let path = if path.is_empty() { "/" } else { path };
@@ -30,7 +30,7 @@ impl Errors {
     }
 }
 
-/// Explains a code in words, with the actual value.
+/// Builds a hint that states the expected type and the actual value.
 fn must_be(what: &str, value: &Value) -> Option<String> {
     const CHARS_MAX: usize = 40;
     let found = match value {
@@ -52,7 +52,7 @@ pub(super) fn text(errors: &mut Errors, path: &str, value: &Value) -> Option<Str
     }
 }
 
-/// Text that must not be empty.
+/// Parses a non-empty string.
 pub(super) fn non_empty(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {
     let text = text(errors, path, value)?;
     if text.is_empty() {
@@ -68,7 +68,7 @@ pub(super) fn boolean(errors: &mut Errors, path: &str, value: &Value) -> Option<
     }
 }
 
-/// A whole number between the bounds, both inclusive.
+/// Parses an integer within inclusive bounds.
 pub(super) fn integer(
     errors: &mut Errors,
     path: &str,
@@ -88,7 +88,7 @@ pub(super) fn integer(
     }
 }
 
-/// A decimal, returned as `number * factor`, rounded. The bounds are in the unit the user writes.
+/// Parses a decimal and returns `number * factor`, rounded. The bounds apply before scaling.
 pub(super) fn decimal(
     errors: &mut Errors,
     path: &str,
@@ -134,7 +134,7 @@ fn above<T>(errors: &mut Errors, path: &str, max: u64) -> Option<T> {
     errors.add(path, "error.max", Some(format!("must be at most {max}")))
 }
 
-/// One of a few words, in any case.
+/// Parses one of the given keywords, ignoring case.
 pub(super) fn one_of<T: Copy>(
     errors: &mut Errors,
     path: &str,
@@ -150,7 +150,7 @@ pub(super) fn one_of<T: Copy>(
     errors.add(path, "error.unknown.enum.literal", Some(fix))
 }
 
-/// A list whose items are all read, so that the errors of each one are reported.
+/// Parses a list. Continues after an invalid item, so that all errors are reported.
 pub(super) fn list<T>(
     errors: &mut Errors,
     path: &str,
@@ -172,7 +172,7 @@ pub(super) fn texts(errors: &mut Errors, path: &str, value: &Value) -> Option<Ve
     list(errors, path, value, text)
 }
 
-/// An object whose keys are chosen by the caller.
+/// Parses an object with arbitrary keys.
 pub(super) fn map<T>(
     errors: &mut Errors,
     path: &str,
@@ -224,7 +224,7 @@ impl<'a> Object<'a> {
         format!("{}/{key}", self.path)
     }
 
-    /// A key for which absence has a meaning; `null` counts as absent.
+    /// Parses a key whose absence is significant. `null` counts as absent.
     pub(super) fn field<T>(
         &self,
         errors: &mut Errors,
@@ -234,7 +234,7 @@ impl<'a> Object<'a> {
         self.optional(errors, key, read).map_or(Field::Absent, Field::Given)
     }
 
-    /// A key that may be left out; `null` counts as absent.
+    /// Parses an optional key. `null` counts as absent.
     pub(super) fn optional<T>(
         &self,
         errors: &mut Errors,
@@ -252,7 +252,7 @@ impl<'a> Object<'a> {
         self.map.get(key).filter(|value| !value.is_null())
     }
 
-    /// A key that must be present.
+    /// Parses a required key.
     pub(super) fn required<T>(
         &self,
         errors: &mut Errors,

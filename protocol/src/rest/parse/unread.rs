@@ -30,7 +30,7 @@ pub enum Kind {
     Group,
 }
 
-/// The paths of all keys in a definition that are never read.
+/// Returns the paths of all keys in a definition that the parser ignores.
 pub fn unread_keys(kind: Kind, definition: &Value) -> Vec<String> {
     let mut errors = Errors { unread: Some(Default::default()), ..Errors::default() };
     match kind {
@@ -38,7 +38,8 @@ pub fn unread_keys(kind: Kind, definition: &Value) -> Vec<String> {
         Kind::Pod => drop(pod::pod(&mut errors, "", definition)),
         Kind::Group => drop(group::group(&mut errors, "", definition)),
     }
-    // Keys below an invalid one were not read; the API reports the invalid one itself.
+    // Skip keys under an invalid value. They were never read, and the API reports that value as an
+    // error.
     let wrong = |path: &str| errors.found.iter().any(|error| path.starts_with(&error.path));
     let answered =
         |path: &str| path.rsplit('/').next().is_some_and(|key| RESPONSE_ONLY_KEYS.contains(&key));

@@ -28,7 +28,7 @@ pub struct PodUpdate {
     pub pod: Pod,
 }
 
-/// One pod.
+/// A pod definition in a response.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodJson {
@@ -101,7 +101,7 @@ pub struct PodVolumeJson {
     pub secret: Option<String>,
 }
 
-/// Write a pod; `None` if `app` is not a pod.
+/// Converts a pod to JSON. Returns `None` if `app` is not a pod.
 pub fn pod(app: &App) -> Option<PodJson> {
     let pod = app.pod.as_ref()?;
     Some(PodJson {

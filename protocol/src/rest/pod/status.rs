@@ -19,12 +19,12 @@ const BRIDGE_NAME: &str = "mesos-bridge";
 pub enum PodStatus {
     Stable,
     Degraded,
-    /// Removed; its last instances are still stopping.
+    /// The pod was deleted, and its last instances are still stopping.
     Terminal,
 }
 
 impl PodStatus {
-    /// Marathon's name.
+    /// Returns Marathon's name for the status.
     pub fn as_str(self) -> &'static str {
         match self {
             PodStatus::Stable => "STABLE",
@@ -44,7 +44,7 @@ pub struct PodStatusJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     pub instances: Vec<InstanceStatusJson>,
-    /// Instances that ended by themselves, oldest first.
+    /// Instances that exited on their own, oldest first.
     pub termination_history: Vec<EndedInstanceJson>,
     pub last_updated: String,
     pub last_changed: String,
@@ -126,7 +126,7 @@ pub struct TerminationJson {
     pub message: Option<String>,
 }
 
-/// The task of an instance that has ended.
+/// A terminated task in a pod's termination history.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EndedInstanceJson {
@@ -135,7 +135,7 @@ pub struct EndedInstanceJson {
     pub started_at: String,
     pub terminated_at: String,
     pub message: String,
-    /// Always empty; the message says how each container ended.
+    /// Always empty. `message` describes how each container exited.
     pub containers: [(); 0],
 }
 
@@ -149,8 +149,8 @@ fn ended(end: &TaskExit) -> EndedInstanceJson {
     }
 }
 
-/// Write the status of the pod `app`; `None` if `app` is not a pod. `message` is the last error,
-/// shown while the pod does not run as defined.
+/// Builds the status of a pod, or returns `None` if `app` is not a pod. `message` is the last
+/// error, shown while the pod is not in its desired state.
 pub fn pod_status(
     state: &State,
     app: &App,
@@ -189,7 +189,7 @@ fn changed(instance: &Instance) -> Time {
     instance.task.as_ref().map_or(instance.since, Task::changed_at)
 }
 
-/// One instance, with the definition that it runs.
+/// Builds an instance's status from the definition that the instance is running.
 fn instance_status(
     state: &State,
     current: &App,
@@ -256,8 +256,7 @@ fn container(
         status: status.state.as_str(),
         status_since: timestamp::format(known.since),
         conditions: conditions(defined, status.healthy, &changed),
-        // Task ids are made by this cluster and always have the form from which container ids
-        // follow.
+        // The cluster generates all task IDs, so a container ID can always be derived from them.
         container_id: task.id.of_container(&defined.name).map(|id| id.0).unwrap_or_default(),
         endpoints: endpoints.collect(),
         resources: resources(&defined.resources),
@@ -298,7 +297,7 @@ fn conditions(
     container.health_check.iter().map(condition).collect()
 }
 
-/// An instance in the response to its removal.
+/// An instance in the response to a `DELETE` request.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceJson {
@@ -330,7 +329,7 @@ pub struct AgentInfoJson {
     pub attributes: Vec<BTreeMap<&'static str, String>>,
 }
 
-/// Write an instance of the pod `app`.
+/// Converts an instance of the pod `app` to JSON.
 pub fn instance(state: &State, app: &App, instance: &Instance) -> InstanceJson {
     let task = instance.task.as_ref();
     let attribute = |(name, text): (&String, &String)| {

@@ -1,4 +1,4 @@
-//! One container of a pod.
+//! Parses the containers of a pod.
 
 use super::super::network::port;
 use super::super::read::{self, Errors, Object};

@@ -1,4 +1,5 @@
-//! Pods: the definition of a request (Marathon's contract, section 9), which is always complete.
+//! Parses pod definitions (Marathon's contract, section 9). A request always contains the full
+//! definition.
 
 mod container;
 
@@ -14,16 +15,16 @@ use super::{
 use bramble_core::model::{Constraint, Pod, PodVolume, Volume, VolumeMode, VolumeSource};
 use serde_json::Value;
 
-/// Read one pod.
+/// Parses a pod definition.
 ///
 /// # Errors
-/// Every wrong type and broken schema limit.
+/// Returns every type error and schema violation.
 pub fn pod_update(body: &Value) -> Result<PodUpdate, Vec<FieldError>> {
     let mut errors = Errors::default();
     finish(pod(&mut errors, "", body), errors)
 }
 
-/// Read the body of `DELETE /v2/pods/{id}::instances`: a list of ids.
+/// Parses the list of instance IDs in the body of `DELETE /v2/pods/{id}::instances`.
 ///
 /// # Errors
 /// The body is not a list of strings.
@@ -94,7 +95,7 @@ fn placement(errors: &mut Errors, path: &str, value: &Value, common: &mut AppUpd
     let object = Object::open(errors, path, value)?;
     common.constraints =
         object.field(errors, "constraints", |e, p, v| read::list(e, p, v, constraint));
-    // An empty list is what Marathon writes for "any".
+    // Marathon uses an empty list to mean any role.
     let roles = object.optional(errors, "acceptedResourceRoles", read::texts);
     common.accepted_resource_roles =
         roles.filter(|roles| !roles.is_empty()).map_or(Field::Absent, Field::Given);
