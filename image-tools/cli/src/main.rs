@@ -383,7 +383,7 @@ fn make_box(args: BoxArgs) -> Result<()> {
 }
 
 fn print_manifest(args: ManifestArgs) -> Result<()> {
-    // In UTC, from the machine's clock.
+    // The default is today's date in UTC, according to the host clock.
     let form = time::macros::format_description!("[year]-[month]-[day]");
     let date = match args.date {
         None => time::OffsetDateTime::now_utc().date(),

@@ -13,12 +13,12 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The component with firmware that is not free software.
+/// The Debian component that contains non-free firmware.
 const FIRMWARE_COMPONENT: &str = "non-free-firmware";
-/// Maximum number of packages that are fetched for programs and their libraries.
+/// Dependency resolution stops at this many packages.
 const CLOSURE_MAX: usize = 200;
 
-/// apt in its own root, for one architecture.
+/// An apt instance with a private root directory, for one architecture.
 pub struct Apt {
     root: PathBuf,
     packages: PathBuf,
@@ -29,11 +29,11 @@ pub struct Apt {
 }
 
 impl Apt {
-    /// Prepares apt's directory below `cache`. With `suite`, packages come from that suite on the
+    /// Prepares apt's directory under `cache`. With `suite`, packages come from that suite on the
     /// host's Debian mirror instead of from the host's own suites.
     ///
     /// # Errors
-    /// The machine has no apt sources, or the directory cannot be written.
+    /// The host has no apt sources, or the directory cannot be written.
     pub fn open(
         cache: &Path,
         architecture: &'static str,
@@ -63,7 +63,7 @@ impl Apt {
 
     fn write(&self, name: &str, text: &str) -> Result<(), DiskError> {
         let path = self.root.join(name);
-        // Not written if it is the same: apt compares dates.
+        // Leave an unchanged file untouched, because apt compares modification times.
         if fs::read_to_string(&path).is_ok_and(|old| old == text) {
             return Ok(());
         }
@@ -97,7 +97,7 @@ impl Apt {
         )
     }
 
-    /// Gives apt the keys of the machine's archives.
+    /// Links the host's archive signing keys into apt's private root.
     fn link_keys(&self) -> Result<(), DiskError> {
         let keys = self.root.join("keys");
         for (directory, wanted) in [
@@ -123,7 +123,7 @@ impl Apt {
         command
     }
 
-    /// Downloads the lists of packages.
+    /// Updates the package lists.
     ///
     /// # Errors
     /// apt failed.
@@ -133,8 +133,8 @@ impl Apt {
         Ok(())
     }
 
-    /// Returns the packages and, with `libraries`, all libraries that they need. One call of apt
-    /// for each level, because apt reads all its lists at each call.
+    /// Returns the packages and, with `libraries`, their transitive library dependencies. Runs apt
+    /// once per dependency level, because every invocation reads all package lists.
     fn closure(&self, names: &[&str], libraries: bool) -> Result<BTreeSet<String>, DiskError> {
         let mut found: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
         let mut asked: Vec<String> = found.iter().cloned().collect();
@@ -156,10 +156,10 @@ impl Apt {
         Ok(lines.map(|(_, name)| name.trim().to_string()).collect())
     }
 
-    /// Returns the packages of the newest kernel. Newer kernels are split into several.
+    /// Returns the packages of the latest kernel. Recent kernels are split across several packages.
     ///
     /// # Errors
-    /// The distribution has no package of that name.
+    /// The distribution has no package named `meta`.
     pub fn kernel(&mut self, meta: &str) -> Result<Vec<String>, DiskError> {
         self.with_lists(|apt| {
             let mut needed = apt.depends(&[meta.to_string()])?.into_iter();
@@ -201,7 +201,8 @@ impl Apt {
     }
 
     fn fetch(&self, names: &BTreeSet<String>) -> Result<Vec<Package>, DiskError> {
-        // In another directory: apt does not list packages that it finds in the present one.
+        // Run outside the package cache, because apt omits files that exist in the current
+        // directory.
         let mut command = self.command("apt-get");
         command.current_dir(&self.root).args(["download", "--print-uris"]);
         let listed = run(command.args(names))?;
@@ -240,7 +241,7 @@ impl Apt {
             .and_then(|_| fs::rename(&partial, &tree).with_context(failed_to("create", &tree)));
             if let Err(error) = unpacked {
                 let _ = fs::remove_dir_all(&partial);
-                // Another process may have unpacked it meanwhile.
+                // Another process may have unpacked the package concurrently.
                 if !tree.exists() {
                     return Err(error);
                 }

@@ -19,12 +19,12 @@ pub enum Board {
 /// drivers arrived in Linux 6.18.
 const PI_5_SUITE: &str = "trixie-backports";
 
-/// Loaded before the root is mounted: modules for its file systems.
+/// File system modules, loaded before the root is mounted.
 const FILE_SYSTEMS: &[&str] =
     &["nls_cp437", "nls_ascii", "nls_utf8", "vfat", "ext4", "loop", "squashfs"];
 /// The Pi's reset driver. Without it, a crashed kernel never reboots.
 const RESTART_PI: &[&str] = &["bcm2835_wdt"];
-/// Loaded next, until the node's disk is found: modules for disks and their controllers.
+/// Disk and controller modules, loaded after the file systems until the boot disk appears.
 const STORAGE: &[&str] = &[
     "virtio_pci",
     "virtio_mmio",
@@ -109,7 +109,7 @@ const CONTAINERS: &[&str] = &[
     // No device causes this module to be loaded, but it provides devices for apps.
     "i2c_dev",
 ];
-/// In the image, and loaded when a device or a program needs them.
+/// Modules that are included in the image and loaded on demand.
 const ON_DEMAND: &[&str] = &[
     // Containers
     "tcp_diag",
@@ -117,7 +117,7 @@ const ON_DEMAND: &[&str] = &[
     "macvlan",
     "tun",
     "fuse",
-    // Networks over USB
+    // USB network adapters
     "usbnet",
     "cdc_ether",
     "cdc_ncm",
@@ -142,7 +142,7 @@ const ON_DEMAND: &[&str] = &[
     "hid_generic",
     "evdev",
     "button",
-    // Watchdog, random numbers and memory of virtual machines
+    // Watchdog, RNG and memory balloon for VMs
     "softdog",
     "virtio_rng",
     "virtio_balloon",
@@ -162,7 +162,7 @@ const ON_DEMAND_PC: &[&str] = &[
 ];
 const ON_DEMAND_ARM: &[&str] = &["xhci_plat_hcd"];
 const ON_DEMAND_X86: &[&str] = &[
-    // Networks of older and smaller PCs: Broadcom, Atheros, Marvell, Realtek, VIA, Nvidia, Intel
+    // NICs in older and low-end PCs: Broadcom, Atheros, Marvell, Realtek, VIA, Nvidia, Intel
     "tg3",
     "b44",
     "alx",
@@ -188,7 +188,7 @@ const ON_DEMAND_X86: &[&str] = &[
     "rtc_cmos",
 ];
 const ON_DEMAND_PI: &[&str] = &[
-    // The wired network of a Pi 4 and 400
+    // Ethernet on the Pi 4 and 400
     "genet",
     "broadcom",
     "bcm_phy_lib",
@@ -247,10 +247,12 @@ const VENDOR_REQUIRED_MODULES: &[&str] = &[
     "nf_tables",
 ];
 
-/// Programs on a node, from packages; the libraries that they need are found automatically.
+/// An executable that is copied from a package into the image. Its shared libraries are resolved
+/// automatically.
 pub struct Program {
     pub package: &'static str,
-    /// Path in the package and in the root; `bin` and `sbin` are the same as those below `usr`.
+    /// Path in both the package and the root file system. `bin` and `sbin` are equivalent to
+    /// `usr/bin` and `usr/sbin`.
     pub path: &'static str,
 }
 
@@ -266,7 +268,7 @@ const PROGRAMS_PI: &[Program] = &[
 ];
 
 impl Board {
-    /// Signature of disks for this board, for systems that need one.
+    /// Returns the MBR disk signature for this board. Some systems require a signature.
     pub fn disk_signature(self) -> u32 {
         0x6272_0000 + self as u32
     }
@@ -277,7 +279,7 @@ impl Board {
         all.find(|board| board.disk_signature() == signature)
     }
 
-    /// Returns the name in `release.toml` and update files.
+    /// Returns the board name used in `release.toml` and update files.
     pub fn name(self) -> &'static str {
         match self {
             Board::Pi => "pi",
@@ -287,12 +289,12 @@ impl Board {
         }
     }
 
-    /// Returns the distribution's name for the processor's architecture.
+    /// Returns the Debian architecture name.
     pub fn architecture(self) -> &'static str {
         if self == Board::X86 { "amd64" } else { "arm64" }
     }
 
-    /// Returns the processor's name in `cross/build.sh`.
+    /// Returns the CPU architecture name used by `cross/build.sh`.
     pub fn cpu(self) -> &'static str {
         if self == Board::X86 { "x86_64" } else { "aarch64" }
     }
@@ -311,7 +313,7 @@ impl Board {
         if self == Board::X86 { super::elf::MACHINE_X86_64 } else { super::elf::MACHINE_AARCH64 }
     }
 
-    /// Returns the package that depends on the newest kernel.
+    /// Returns the metapackage that depends on the latest kernel.
     pub fn kernel(self) -> &'static str {
         match self {
             Board::X86 => "linux-image-amd64",
@@ -320,7 +322,7 @@ impl Board {
         }
     }
 
-    /// Returns the Debian suite of the kernel; `None`: the build host's.
+    /// Returns the Debian suite that provides the kernel, or `None` to use the build host's suite.
     pub fn kernel_suite(self) -> Option<&'static str> {
         (self == Board::Pi5).then_some(PI_5_SUITE)
     }
@@ -330,7 +332,8 @@ impl Board {
         matches!(self, Board::Pi | Board::Pi5)
     }
 
-    /// Wi-Fi firmware from the kernel's suite; it replaces the build host's older files.
+    /// Returns the Wi-Fi firmware packages to take from the kernel's suite. They replace the older
+    /// files in the build host's suite.
     pub fn suite_firmware(self) -> &'static [&'static str] {
         if self == Board::Pi5 { &["firmware-brcm80211"] } else { &[] }
     }
@@ -340,7 +343,7 @@ impl Board {
         PROGRAMS.iter().chain(more)
     }
 
-    /// Packages of firmware and boot loaders; their dependencies are not needed.
+    /// Returns the firmware and boot loader packages. Their dependencies are not needed.
     pub fn firmware(self) -> &'static [&'static str] {
         match self {
             Board::Pi => &["raspi-firmware", "firmware-brcm80211", "wireless-regdb"],
@@ -350,13 +353,13 @@ impl Board {
         }
     }
 
-    /// Loaded at every start, before the disk is found.
+    /// Returns the modules to load on every boot, before searching for the boot disk.
     pub fn first_modules(self) -> impl Iterator<Item = &'static str> {
         let more = if self.is_pi() { RESTART_PI } else { &[] };
         FILE_SYSTEMS.iter().chain(more).copied()
     }
 
-    /// Loaded next, until the disk is found.
+    /// Returns the modules to load after `first_modules`, until the boot disk appears.
     pub fn storage_modules(self) -> impl Iterator<Item = &'static str> {
         let lists = match self {
             Board::Pi => [STORAGE_PI, &[]],
@@ -367,7 +370,7 @@ impl Board {
         lists.into_iter().flatten().copied()
     }
 
-    /// Loaded by name in the running system.
+    /// Returns the modules that init loads explicitly after boot.
     pub fn loaded_modules(self) -> &'static [&'static str] {
         CONTAINERS
     }
@@ -384,8 +387,8 @@ impl Board {
         self.first_modules().chain(self.storage_modules()).chain(late)
     }
 
-    /// Returns the modules required of the distribution's kernel or, with `makers`, of the
-    /// vendor's.
+    /// Returns the modules that the distribution's kernel must provide or, if `makers` is set, the
+    /// modules that the vendor kernel must provide.
     pub fn needed_modules(self, makers: bool) -> Vec<&'static str> {
         if makers {
             return VENDOR_REQUIRED_MODULES.to_vec();
@@ -403,7 +406,8 @@ impl Board {
             // emulation and gains almost nothing elsewhere.
             Board::X86 => "console=tty0 console=ttyS0,115200 noreplace-smp",
         };
-        // The distribution's kernel would otherwise test its ciphers at every start.
+        // `cryptomgr.notests` skips the cipher self-tests that the distribution's kernel would run
+        // on every boot.
         format!("{own} panic=10 cryptomgr.notests ro quiet loglevel=4")
     }
 }

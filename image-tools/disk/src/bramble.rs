@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 const PROGRAM: &str = "bramble";
 /// File that holds the path of the last `make build` output, relative to the repository root.
 const BUILT: &str = "target/bramble-path";
-/// Prefix of its settings as environment variables.
+/// Prefix of the environment variables that bramble reads settings from.
 const ENVIRONMENT: &str = "BRAMBLE_";
-/// The settings are read from this file, whose name then appears in messages.
+/// The config path passed to bramble, which also appears in its error messages.
 const INPUT: &str = "/dev/stdin";
 /// bramble responds immediately, but an unrelated binary with the same name may hang.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of bytes of its error message that are shown.
+/// Maximum number of stderr bytes to include in an error message.
 const STDERR_BYTES_MAX: u64 = 2000;
 
 /// Finds the bramble binary: the given path, then next to this executable, then the local build,
@@ -38,7 +38,7 @@ pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     // Scripts pass an empty path to mean that no binary was given.
     if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
         if is_program(&path.to_path_buf()) {
-            // Without a directory in front, the name would be searched in PATH.
+            // Use an absolute path, because a bare file name would be looked up in PATH.
             let path = fs::canonicalize(path)
                 .with_context(|| format!("failed to resolve {}", path.display()))?;
             return Ok(Some(path));
@@ -59,21 +59,20 @@ pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     Ok(beside.into_iter().chain(built).chain(found).find(is_program))
 }
 
-/// Validates the settings with bramble, because a node would only reject them when nobody is there
-/// to fix them. Skips validation if no binary is found.
+/// Validates the settings with bramble now, because the node would reject them at boot, when nobody
+/// is there to fix them. Skips validation if no binary is found.
 ///
 /// # Errors
 /// bramble rejects a setting or cannot be started.
 pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError> {
-    // Other settings may depend on those that the card has already.
+    // Validate only these settings, because the others may depend on values already on the card.
     let told = Settings {
         token: settings.token.clone(),
         attributes: settings.attributes.clone(),
         bramble: settings.bramble.clone(),
         ..Settings::default()
     };
-    // Settings that are wrong by themselves are refused later, with their line in the image's own
-    // file.
+    // Malformed settings are rejected later, with their line number in the image's config file.
     let Ok(told) = told.apply("") else { return Ok(()) };
     let text = NodeConfig::parse(&told).0.for_bramble();
     if text.is_empty() {
@@ -82,7 +81,7 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
     let Some(program) = find_binary(given)? else { return Ok(()) };
     let mut command = tool(&program.to_string_lossy());
     command.args(["up", "--print-config", "--config", INPUT]);
-    // Settings in the user's environment are not those of the node.
+    // Do not let the user's environment variables affect the node's settings.
     for (name, _) in env::vars_os() {
         if name.to_string_lossy().starts_with(ENVIRONMENT) {
             command.env_remove(name);
@@ -120,7 +119,7 @@ fn run_with_input(command: &mut Command, text: &str) -> io::Result<(Option<ExitS
     let (input, errors, text) = (child.stdin.take(), child.stderr.take(), text.to_string());
     let reader = thread::spawn(move || {
         let mut said = Vec::new();
-        // The program may end before it has read everything; the exit status shows the result.
+        // The child may exit before reading all input, so rely on its exit status instead.
         let _ = input.map(|mut input| input.write_all(text.as_bytes()));
         if let Some(mut errors) = errors {
             let _ = (&mut errors).take(STDERR_BYTES_MAX).read_to_end(&mut said);
@@ -172,13 +171,13 @@ mod tests {
         assert!(check(&with("90s")).is_ok());
         let said = check(&with("lots")).unwrap_err().to_string();
         assert!(said.starts_with("invalid settings: a is \"lots\": write a time"), "{said}");
-        // A setting that belongs to those on the card, and not to bramble.
+        // `gateway` depends on settings on the card and is not passed to bramble.
         let gateway = Some("192.168.1.1".to_string());
         assert!(check(&Settings { gateway, ..with("90s") }).is_ok());
         fs::write(&program, "#!/bin/sh\nkill -9 $$\n").unwrap();
         let said = check(&with("90s")).unwrap_err().to_string();
         assert!(said.contains("failed (signal: 9"), "{said}");
-        // If there are no settings for bramble, it is not started.
+        // bramble is not run if there are no settings for it to validate.
         let nothing = Path::new("/nothing");
         assert!(super::check(Some(nothing), &Settings::default()).is_ok());
         assert!(super::check(Some(nothing), &with("90s")).is_err());

@@ -24,11 +24,11 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// Steps a progress bar counts.
+/// Number of steps in the progress bar.
 pub const STEPS: u64 = 8;
-/// Digits of the contents' digest in a version.
+/// Number of hex digits of the content digest in a version string.
 const VERSION_DIGITS: usize = 8;
-/// Maximum number of characters of a version that the user chose.
+/// Maximum length of a user-supplied version, in characters.
 const RELEASE_LETTERS_MAX: usize = 64;
 /// Copy buffer size. All-zero chunks are skipped, which keeps the image sparse.
 const COPY_BYTES: usize = 1 << 20;
@@ -41,7 +41,7 @@ pub struct BuildOptions {
     pub format: Format,
     pub bramble: PathBuf,
     pub init: PathBuf,
-    /// The directory in which packages are kept.
+    /// The package cache directory.
     pub cache: PathBuf,
     pub pi_files: Option<PathBuf>,
     /// A directory like `/lib/firmware`, with files that the packages lack.
@@ -49,9 +49,9 @@ pub struct BuildOptions {
     pub preload: Vec<PathBuf>,
     /// Size of the whole disk, in bytes.
     pub size: Option<u64>,
-    /// Name of the version; without it, a name derived from the content.
+    /// The version name. Defaults to a name derived from the content.
     pub release: Option<String>,
-    /// Download new lists of packages first.
+    /// Whether to update the package lists first.
     pub refresh: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct BuildOptions {
 pub struct BuildOutput {
     pub version: String,
     pub image: PathBuf,
-    /// The update file with the slot, for nodes that run already.
+    /// The update file, which carries the slot to running nodes.
     pub update: PathBuf,
     /// Size of the disk, in bytes.
     pub bytes: u64,
@@ -74,7 +74,7 @@ pub struct BuildOutput {
 /// Builds an image.
 ///
 /// # Errors
-/// A part is missing or unreadable, or a tool of the machine failed; then no image is left.
+/// An input is missing or unreadable, or a host tool failed. No partial image is left behind.
 pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, DiskError> {
     check_output(&order.output)?;
     let update = order.output.with_extension("update");
@@ -117,7 +117,7 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
     move_into_place(&made, &update)?;
     let converted = order.format.convert(&raw, &order.output, &work);
     if converted.is_err() {
-        // Without its image, the update file could be taken for that of an earlier build.
+        // Without its image, the update file could be mistaken for the output of an earlier build.
         let _ = fs::remove_file(&update);
     }
     converted?;
@@ -133,7 +133,7 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
     })
 }
 
-/// Returns the tools of this machine that the build needs.
+/// Returns the host tools that the build needs.
 fn required_tools(order: &BuildOptions) -> Vec<&'static str> {
     let mut programs = vec!["mksquashfs", "mke2fs"];
     // A Pi needs no boot loader besides its firmware.
@@ -219,8 +219,8 @@ fn build_slot(
     let board = order.board;
     let initramfs = initramfs::make(board, &order.init, &parts.modules, &parts.modules_directory)?;
     let kernel = fs::read(&parts.kernel).with_context(failed_to("read", &parts.kernel))?;
-    // An ARM kernel cannot unpack itself, but boot loaders can unpack it, and then read less from a
-    // slow card.
+    // An ARM kernel is not self-extracting, but boot loaders can decompress it. Compression reduces
+    // the data read from a slow SD card.
     let packed = kernel.starts_with(&[0x1f, 0x8b]) || board == Board::X86;
     let kernel = if packed { kernel } else { initramfs::gzip(&kernel) };
     let mut digest = Sha256::new();
@@ -276,7 +276,7 @@ fn digest_of(content: &Content) -> io::Result<String> {
     Ok(hex::encode(digest.finalize()))
 }
 
-/// Returns the positions of the partitions, with their numbers, in bytes.
+/// Returns the MBR type and byte range of each partition.
 fn partitions(data: u64) -> [(u8, std::ops::Range<u64>); 4] {
     let mut next = layout::ALIGN_BYTES;
     let kinds = [layout::TYPE_FAT32, layout::TYPE_FAT32, layout::TYPE_FAT32, layout::TYPE_LINUX];
@@ -358,7 +358,7 @@ fn first_partition(
     Ok(first)
 }
 
-/// Copies a file to a position on the disk, leaving out parts of zeros.
+/// Copies a file to an offset on the disk, skipping all-zero chunks.
 fn copy_into(source: &Path, disk: &mut File, start: u64) -> Result<(), DiskError> {
     let mut file = File::open(source).with_context(failed_to("read", source))?;
     let mut part = vec![0; COPY_BYTES];

@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 /// The settings, and the cluster to join.
 pub struct CardOptions {
     pub settings: Settings,
-    /// The cluster whose keys the card gets.
+    /// The cluster whose keys are written to the card.
     pub cluster: Option<String>,
-    /// The directory with these keys.
+    /// The directory that contains the cluster keys.
     pub keys: PathBuf,
     /// The bramble binary that validates the settings; `None` searches for one.
     pub bramble: Option<PathBuf>,
@@ -27,8 +27,8 @@ pub struct CardOptions {
 /// Changes the settings in an image or on a card. Returns messages for the user.
 ///
 /// # Errors
-/// There is nothing to change, keys or card are missing, or a node would refuse the settings: then
-/// nothing was changed.
+/// No settings were given, the keys or the card are missing, or the settings are invalid. Nothing
+/// is modified in these cases.
 pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
     let CardOptions { mut settings, cluster, keys, bramble } = order;
     match &cluster {
@@ -62,8 +62,8 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
 /// for the user.
 ///
 /// # Errors
-/// The image, keys or card are missing or invalid, and nothing was written; or writing failed, and
-/// the card does not boot.
+/// If the image, keys or card are missing or invalid, nothing is written. If a write fails, the
+/// card is left unbootable.
 pub fn flash(image: &Path, device: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
     let mut changes = Changes { settings: order.settings, founding: None };
     let image = Image::open(image)?;
@@ -162,7 +162,7 @@ mod tests {
             settings: Settings { role: Some(role.into()), ..Settings::default() },
             cluster: Some(cluster.to_string()).filter(|name| !name.is_empty()),
             keys: dir.path().into(),
-            // This program accepts everything.
+            // A validator that accepts all settings.
             bramble: Some("/bin/true".into()),
         };
         let flash = |card: &str, cluster: &str, role: &str| {

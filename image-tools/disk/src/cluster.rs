@@ -25,7 +25,7 @@ const CARD: &str = "card: ";
 const STATE: &str = "state: ";
 const DEVICE: &str = "device: ";
 
-/// A cluster's keys, in a directory.
+/// The key files of a cluster.
 pub struct ClusterKeys {
     name: String,
     directory: PathBuf,
@@ -38,7 +38,7 @@ pub enum CardRole {
     Joins(String),
 }
 
-/// The bootstrap file is being written to a card.
+/// An in-progress write of the bootstrap file to a card.
 pub struct BootstrapWrite {
     mark: BootstrapRecord,
     /// The card already has the bootstrap file.
@@ -47,10 +47,10 @@ pub struct BootstrapWrite {
     _lock: Flock<File>,
 }
 
-/// `NAME.founded`, and the card that it names.
+/// The `NAME.founded` file and the card that it records.
 struct BootstrapRecord {
     path: PathBuf,
-    /// Its device while it was written.
+    /// The card's device path at the time of flashing.
     card: String,
     id: String,
 }
@@ -66,7 +66,7 @@ enum RecordState {
 /// A bootstrap card that is being overwritten with something else.
 pub struct OverwrittenBootstrap {
     pub cluster: String,
-    /// None: the cluster's keys are not in the directory, or no card was recorded.
+    /// `None` if the cluster's keys are not in the directory or no card was recorded.
     mark: Option<BootstrapRecord>,
     /// Whether the keys are in the directory.
     here: bool,
@@ -141,8 +141,8 @@ impl ClusterKeys {
                 );
                 return Err(DiskError::Refused(text));
             }
-            // If the record was removed and two cards have the file, only the latest is the
-            // bootstrap card.
+            // If the record was deleted and two cards have the bootstrap file, only the most
+            // recently flashed card counts.
             if held.is_none_or(|held| line(held, CARD) != line(text.as_bytes(), CARD)) {
                 let card = match device.as_str() {
                     "" => "another card".to_string(),
@@ -190,7 +190,7 @@ fn line(founding: &[u8], beginning: &str) -> String {
 }
 
 impl RecordState {
-    /// Returns the state, and the device of the card.
+    /// Parses a record into its state and the card's device path.
     fn read(text: &str) -> (RecordState, String) {
         match line(text.as_bytes(), STATE).as_str() {
             "unfinished" => (RecordState::Unfinished, line(text.as_bytes(), DEVICE)),
@@ -220,8 +220,8 @@ impl RecordState {
 }
 
 impl BootstrapRecord {
-    /// Writes the record. `sentence` is for people and for versions that only read the legacy
-    /// format.
+    /// Writes the record. `sentence` is for human readers and for versions that only read the
+    /// legacy format.
     fn write(&self, state: RecordState, sentence: &str) -> Result<(), DiskError> {
         let BootstrapRecord { card, id, .. } = self;
         let state = state.name();
@@ -256,7 +256,7 @@ impl OverwrittenBootstrap {
         Some(OverwrittenBootstrap { cluster, mark, here })
     }
 
-    /// Records that writing begins: until it is done, the card's state is unknown.
+    /// Records the start of the write. The card's state is unknown until the write completes.
     ///
     /// # Errors
     /// The record cannot be written.
@@ -264,7 +264,7 @@ impl OverwrittenBootstrap {
         self.mark.as_ref().map_or(Ok(()), BootstrapRecord::unfinished)
     }
 
-    /// Records that the bootstrap file is gone, so that another card may get it.
+    /// Removes the record, so that another card can receive the bootstrap file.
     ///
     /// # Errors
     /// The record cannot be removed.
@@ -286,15 +286,15 @@ impl fmt::Display for OverwrittenBootstrap {
 }
 
 impl BootstrapWrite {
-    /// Records that writing begins, which destroys the content of the card.
+    /// Marks the record as unfinished before reflashing erases an existing bootstrap card.
     ///
     /// # Errors
-    /// As [`BootstrapWrite::placed`].
+    /// See [`BootstrapWrite::placed`].
     pub fn begin(&self) -> Result<(), DiskError> {
         if self.again { self.placed() } else { Ok(()) }
     }
 
-    /// Records that the bootstrap file is on the card, which cannot start yet.
+    /// Records that the card has the bootstrap file but is not bootable yet.
     ///
     /// # Errors
     /// The record cannot be written.
@@ -302,10 +302,10 @@ impl BootstrapWrite {
         self.mark.unfinished()
     }
 
-    /// Records that the card can start.
+    /// Records that the card is bootable.
     ///
     /// # Errors
-    /// As [`BootstrapWrite::placed`].
+    /// See [`BootstrapWrite::placed`].
     pub fn done(self) -> Result<(), DiskError> {
         let sentence = format!(
             "The founding file is on the card that was {}. Remove this file to put it on another \
@@ -396,7 +396,7 @@ mod tests {
         founding.placed().unwrap();
         founding.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
-        // The cluster may have a new token by now, with which cards still join.
+        // Cards can still join after the cluster's token has been replaced.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
         let (part, changes) = give(None).unwrap();
         assert!(matches!(part, CardRole::Joins(_)));
@@ -409,10 +409,10 @@ mod tests {
         for other in [b"other", &first[..]] {
             assert!(matches!(give(Some(other)).unwrap().0, CardRole::Joins(_)));
         }
-        // So does a flash that is rejected before writing.
+        // A flash that is rejected before writing also preserves the role.
         drop(founds(Some(&second)));
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
-        // If it is overwritten with something else, the next card bootstraps the cluster.
+        // If the bootstrap card is overwritten, the next card bootstraps the cluster.
         let lost = OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").unwrap();
         lost.begin().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("was not finished"));
@@ -420,7 +420,7 @@ mod tests {
         let (founding, third) = founds(None);
         founding.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
-        // A card that is not the recorded one does not change the record.
+        // Overwriting any other card does not change the record.
         assert!(
             OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").is_none(),
             "another card bootstraps it"

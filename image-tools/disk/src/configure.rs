@@ -1,4 +1,4 @@
-//! Changes the settings of a node in an image or on a card: `bramble.toml` on its first partition.
+//! Edits a node's settings, which are in `bramble.toml` on the first partition of an image or card.
 
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::Editor;
@@ -13,7 +13,7 @@ use std::path::Path;
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     pub settings: Settings,
-    /// The bootstrap file to write there.
+    /// The bootstrap file to write to the partition.
     pub founding: Option<Vec<u8>>,
 }
 
@@ -23,7 +23,7 @@ impl Changes {
     }
 }
 
-/// Returns the position of a partition on a disk.
+/// Looks up a partition in the disk's partition table.
 fn partition(
     disk: &mut (impl Read + Seek),
     name: &str,
@@ -64,10 +64,10 @@ pub fn check_complete(sector: &[u8; 512], bytes: u64, name: &str) -> Result<(), 
     Ok(())
 }
 
-/// Changes the first partition of an image or card called `name`.
+/// Applies `changes` to the first partition of an image or card. `name` is used in error messages.
 ///
 /// # Errors
-/// This is not a node image, or settings are refused: then nothing was changed.
+/// The disk is not a node image, or the settings are invalid. Nothing is modified in either case.
 pub fn change<D: Read + Write + Seek>(
     mut disk: D,
     name: &str,
@@ -80,7 +80,7 @@ pub fn change<D: Read + Write + Seek>(
 /// Like [`change`], for a disk whose partition table is not written yet.
 ///
 /// # Errors
-/// As [`change`].
+/// See [`change`].
 pub fn change_at<D: Read + Write + Seek>(
     disk: D,
     first: Partition,

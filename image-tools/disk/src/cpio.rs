@@ -1,14 +1,14 @@
 //! Writes archives in cpio's `newc` format, which the kernel unpacks as its initramfs.
 //!
-//! Inode numbers count up and all dates are zero: the same files give the same bytes.
+//! Inode numbers are sequential and all timestamps are zero, so the output is reproducible.
 
 const MODE_FILE: u32 = 0o100_000;
 const MODE_DIRECTORY: u32 = 0o040_000;
 const MODE_DEVICE: u32 = 0o020_000;
-/// Name, header and data begin at multiples of this, in bytes.
+/// Alignment of headers, names and data, in bytes.
 const ALIGN: usize = 4;
 
-/// An archive that is being written.
+/// An in-memory cpio archive builder.
 #[derive(Default)]
 pub struct Archive {
     bytes: Vec<u8>,
@@ -24,7 +24,7 @@ impl Archive {
         self.entry(path, MODE_FILE | mode, data, (0, 0));
     }
 
-    /// A character device: the first process has a console only if this file exists already.
+    /// Adds a character device. PID 1 only gets a console if the device node already exists.
     pub fn device(&mut self, path: &str, mode: u32, number: (u32, u32)) {
         self.entry(path, MODE_DEVICE | mode, &[], number);
     }
@@ -40,7 +40,8 @@ impl Archive {
         let size = u32::try_from(data.len()).expect("a file of an initramfs has less than 4 GiB");
         let name = u32::try_from(path.len() + 1).expect("a path has less than 4 GiB");
         let links = 1;
-        // inode, mode, user, group, links, date, size, device of the file, device number, name, sum
+        // inode, mode, uid, gid, nlink, mtime, size, dev major and minor, rdev major and minor,
+        // name length, checksum
         let fields = [self.entries, mode, 0, 0, links, 0, size, 0, 0, device.0, device.1, name, 0];
         self.bytes.extend_from_slice(b"070701");
         for field in fields {

@@ -1,4 +1,5 @@
-//! The data partition of a new image: an ext4 that can grow to any disk, with preloaded images.
+//! Creates the data partition of a new image: an ext4 file system that can grow to fill any disk
+//! and holds the preloaded container images.
 
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
@@ -13,9 +14,9 @@ use std::path::{Path, PathBuf};
 const GROWN_BLOCKS: u64 = (2 << 40) / 4096;
 /// Size of the journal, which does not grow with the disk, in MiB.
 const JOURNAL_MIB: u64 = 8;
-/// The same for every image: nodes find the partition by its number.
+/// All images can share one UUID, because nodes find the partition by number.
 const UUID: &str = "6272616d-626c-4520-8000-64617461fade";
-/// Date of all files. Seconds since 1970; zero means "now" to mke2fs.
+/// Timestamp of all files, in Unix seconds. It is nonzero because mke2fs treats zero as "now".
 const DATE: &str = "1767225600";
 
 /// Creates the partition's file system, with the archives in its preload directory.
@@ -41,11 +42,11 @@ fn name(archive: &Path) -> String {
     archive.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Checks that the archives are complete images with different names: a node that cannot load one
-/// has no way to report it.
+/// Checks that the archives are complete container images with distinct file names. A node has no
+/// way to report an archive that fails to load.
 ///
 /// # Errors
-/// An archive is invalid, or cannot be read.
+/// An archive is invalid or unreadable.
 pub fn check(preload: &[PathBuf]) -> Result<(), DiskError> {
     let mut names = BTreeSet::new();
     for archive in preload {
@@ -103,7 +104,7 @@ fn make_file_system(tree: &Path, image: &Path, bytes: u64) -> Result<(), DiskErr
     run(&mut command).map(drop)
 }
 
-/// All features are listed, because the defaults differ between machines.
+/// The features are listed explicitly, because mke2fs defaults vary between hosts.
 const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,\
                         flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
 

@@ -1,9 +1,9 @@
-//! Reads parts of ELF files for any machine: which libraries a program needs, and the information
-//! in a kernel module.
+//! A minimal ELF parser for any architecture. It reads shared library dependencies and kernel
+//! module metadata.
 //!
-//! Only little-endian 64-bit files, because all boards use them.
+//! Only little-endian 64-bit files are supported, which covers all boards.
 
-/// The file is damaged, or of another kind.
+/// The file is corrupt or has an unsupported format.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("not a valid 64-bit little-endian ELF file")]
 pub struct NotElf;
@@ -30,19 +30,19 @@ struct Section {
 
 impl<'a> Elf<'a> {
     /// # Errors
-    /// This is not an ELF file, or one for other machines.
+    /// The data is not a little-endian 64-bit ELF file.
     pub fn new(bytes: &'a [u8]) -> Result<Self, NotElf> {
         const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
         let elf = Self { bytes };
         if bytes.starts_with(&MAGIC) && bytes.len() >= 64 { Ok(elf) } else { Err(NotElf) }
     }
 
-    /// Number of the machine for which the file was built.
+    /// Returns the target architecture (`e_machine`).
     pub fn machine(&self) -> Result<u64, NotElf> {
         self.number(18, 2)
     }
 
-    /// Returns the libraries that a program or library needs, and its loader.
+    /// Returns the file's dynamic loader and the shared libraries that it depends on.
     pub fn needed(&self) -> Result<Vec<String>, NotElf> {
         let mut needed = Vec::new();
         for index in 0..self.number(56, 2)? {
@@ -109,7 +109,7 @@ impl<'a> Elf<'a> {
     }
 }
 
-// The tests read this program itself, which is not a 64-bit file on every machine.
+// The tests parse their own executable, so they only run on 64-bit targets.
 #[cfg(all(test, target_pointer_width = "64"))]
 mod tests {
     use super::*;

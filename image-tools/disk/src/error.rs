@@ -18,7 +18,7 @@ pub enum DiskError {
     NoTool { programs: String, packages: String },
     #[error("{program} failed: {said}")]
     Tool { program: String, said: String },
-    /// The request is refused, for this reason.
+    /// The request was rejected for the given reason.
     #[error("{0}")]
     Refused(String),
 }

@@ -17,7 +17,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Bytes written at a time: a card's erase block.
+/// Write size in bytes, which matches an SD card's erase block.
 const BLOCK: usize = 4 << 20;
 /// Fills the first sector until the image is complete, so that the card cannot boot.
 const UNFINISHED: u8 = 0;
@@ -32,11 +32,11 @@ mod ioctl {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flashed {
     pub bytes: u64,
-    /// Digest of what was written and verified, in hexadecimal.
+    /// Hex digest of the data that was written and verified.
     pub sha256: String,
 }
 
-/// An image, compressed or not.
+/// A raw or compressed image file.
 pub struct Image {
     path: PathBuf,
     packing: Compression,
@@ -51,7 +51,7 @@ enum Compression {
 
 impl Image {
     /// # Errors
-    /// It cannot be read, or has a format for virtual machines.
+    /// The file is unreadable or is in a VM image format.
     pub fn open(path: &Path) -> Result<Image, DiskError> {
         let mut file = File::open(path).with_context(failed_to("open", path))?;
         let mut head = [0; 6];
@@ -68,7 +68,8 @@ impl Image {
         Ok(Image { path: path.into(), packing })
     }
 
-    /// Its size, if it can be known before reading, in bytes.
+    /// Returns the size in bytes, or `None` if the image is compressed or its metadata is
+    /// unreadable.
     pub fn bytes(&self) -> Option<u64> {
         let bytes = self.path.metadata().ok()?.len();
         (self.packing == Compression::None).then_some(bytes)
@@ -77,7 +78,7 @@ impl Image {
     /// Returns the sector with the partition table.
     ///
     /// # Errors
-    /// It cannot be read, or is shorter than a sector.
+    /// The image is unreadable or shorter than a sector.
     pub fn first_sector(&self) -> Result<[u8; 512], DiskError> {
         let mut first = [0; 512];
         let read =
@@ -90,7 +91,7 @@ impl Image {
         head.ok_or_else(|| too_short(&self.path.display().to_string()))
     }
 
-    /// Returns the position of the settings.
+    /// Returns the partition that holds the settings.
     fn config_partition(&self, first: &[u8; 512]) -> Result<mbr::Partition, DiskError> {
         mbr::partition(first, layout::CONFIG_PARTITION)
             .map_err(|error| DiskError::Mbr(self.path.display().to_string(), error))
@@ -106,7 +107,7 @@ impl Image {
     }
 
     /// # Errors
-    /// It cannot be opened.
+    /// The image cannot be opened.
     pub fn reader(&self) -> Result<Box<dyn Read>, DiskError> {
         let file = File::open(&self.path).with_context(failed_to("open", &self.path))?;
         Ok(match self.packing {
@@ -117,14 +118,15 @@ impl Image {
     }
 }
 
-/// A disk to write to, opened so that it cannot be mounted meanwhile.
+/// The destination disk, opened exclusively so that it cannot be mounted during the write.
 pub struct Target {
     file: File,
     path: PathBuf,
     device: bool,
-    /// The file was created for this, and is removed if nothing was written to it.
+    /// Whether `open` created the file. If so, the file is removed on drop unless writing has
+    /// begun.
     made: bool,
-    /// Lock of a file; a disk can be opened by only one process.
+    /// The lock on a regular file. Block devices use `O_EXCL` instead.
     _lock: Option<Flock<File>>,
 }
 
@@ -141,10 +143,11 @@ fn lock(file: &File, path: &Path) -> Result<Flock<File>, DiskError> {
 }
 
 impl Target {
-    /// Opens a disk, or a file instead (an emulator's card), which is created if necessary.
+    /// Opens a disk, or a regular file that serves as an emulator's SD card. A missing file is
+    /// created.
     ///
     /// # Errors
-    /// It is a partition, or in use.
+    /// The target is a partition or is in use.
     pub fn open(path: &Path) -> Result<Target, DiskError> {
         let kind = fs::metadata(path).map(|found| found.file_type());
         let device = kind.as_ref().is_ok_and(FileTypeExt::is_block_device);
@@ -182,10 +185,10 @@ impl Target {
         Ok(Target { file, path: path.into(), device, made, _lock: lock })
     }
 
-    /// Opens an image, or a card that is not in use.
+    /// Opens an existing image or card that is not in use.
     ///
     /// # Errors
-    /// As [`Target::open`], and when it does not exist.
+    /// The path does not exist, or [`Target::open`] fails.
     pub fn existing(path: &Path) -> Result<Target, DiskError> {
         fs::metadata(path).with_context(failed_to("open", path))?;
         Target::open(path)
@@ -207,20 +210,20 @@ impl Target {
     /// Changes the settings on this disk.
     ///
     /// # Errors
-    /// This is not a node image, or the settings are refused.
+    /// The disk is not a node image, or the settings are invalid.
     pub fn change(&self, changes: &Changes) -> Result<(), DiskError> {
         change(&self.file, &self.path.display().to_string(), changes)?;
         self.file.sync_all().with_context(failed_to("write", &self.path))
     }
 
-    /// Size of a disk; none for a file, which can grow, in bytes.
+    /// Returns the disk size in bytes, or `None` for a regular file, which can grow.
     fn capacity(&self) -> Result<Option<u64>, DiskError> {
         if !self.device {
             return Ok(None);
         }
         let mut bytes = 0;
         #[expect(unsafe_code)]
-        // SAFETY: BLKGETSIZE64 writes one u64 to the given place, which outlives the call.
+        // SAFETY: BLKGETSIZE64 writes one u64 through the pointer, and `bytes` outlives the call.
         let told = unsafe { ioctl::size(self.file.as_raw_fd(), &mut bytes) };
         told.map_err(io::Error::from).with_context(failed_to("get the size of", &self.path))?;
         Ok(Some(bytes))
@@ -231,7 +234,7 @@ impl Target {
         self.file.sync_all().with_context(failed_to("write", &self.path))?;
         if self.device {
             #[expect(unsafe_code)]
-            // SAFETY: BLKFLSBUF uses no memory of this process.
+            // SAFETY: BLKFLSBUF does not access this process's memory.
             let told = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
             told.map_err(io::Error::from).with_context(failed_to("flush", &self.path))?;
         }
@@ -247,7 +250,7 @@ impl Drop for Target {
     }
 }
 
-/// A card with an image and its settings that is not bootable yet.
+/// A card that has its image and settings but is not bootable yet.
 #[must_use = "the card does not boot until `finish` is called"]
 pub struct PendingFlash<'t> {
     target: &'t mut Target,
@@ -262,7 +265,7 @@ pub struct CheckedImage<'i> {
     room: Option<u64>,
 }
 
-/// Validates everything possible before writing, which destroys the card's content.
+/// Runs all checks that are possible before the write erases the card.
 ///
 /// # Errors
 /// The image is not a complete node image, the disk is too small, or the settings are invalid.
@@ -332,7 +335,7 @@ fn dry_run(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), Di
     change_at(io::Cursor::new(head), part, &image.path.display().to_string(), changes)
 }
 
-/// Refuses to write an image to itself: it would be destroyed.
+/// Rejects writing an image onto itself, which would destroy the image.
 fn reject_same_file(image: &Image, target: &Target) -> Result<(), DiskError> {
     let source = image.path.metadata().with_context(failed_to("read", &image.path))?;
     let card = target.file.metadata().with_context(failed_to("read", &target.path))?;
@@ -368,8 +371,8 @@ impl PendingFlash<'_> {
         }
         if target.device {
             #[expect(unsafe_code)]
-            // SAFETY: BLKRRPART uses no memory of this process. If it fails, the kernel reads the
-            // partitions later.
+            // SAFETY: BLKRRPART does not access this process's memory. If it fails, the kernel
+            // rereads the partition table later.
             let _ = unsafe { ioctl::read_partitions(target.file.as_raw_fd()) };
         }
         Ok(flashed)
@@ -417,7 +420,7 @@ fn copy(
     Ok((first, Flashed { bytes, sha256: hex::encode(digest.finalize()) }))
 }
 
-/// Reads until the block is full or the reader has ended.
+/// Reads until `block` is full or the reader reaches EOF.
 fn fill(reader: &mut dyn Read, block: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < block.len() {
@@ -431,7 +434,7 @@ fn fill(reader: &mut dyn Read, block: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// Verifies what was copied; the first sector is written later.
+/// Verifies the copied data, except for the first sector, which is written later.
 fn verify(
     target: &mut Target,
     first: &[u8; 512],

@@ -1,4 +1,4 @@
-//! Image file formats: raw, and those for virtual machines.
+//! Image file formats: raw and VM disk formats.
 
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
@@ -9,7 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// Converts disks of virtual machines from one format to another.
+/// The tool that converts between VM disk formats.
 pub const QEMU_IMG: &str = "qemu-img";
 
 /// Form of an image file.
@@ -24,11 +24,10 @@ pub enum Format {
 }
 
 impl Format {
-    /// Converts a raw image, which is removed, to this format. The result appears only when it is
-    /// complete.
+    /// Converts a raw image to this format, consuming the raw file. The output appears atomically.
     ///
     /// # Errors
-    /// Reading or writing failed, or `qemu-img` failed.
+    /// I/O or `qemu-img` failed.
     pub fn convert(self, raw: &Path, output: &Path, work: &WorkDir) -> Result<(), DiskError> {
         let made = work.path("converted");
         let options: &[&str] = match self {
@@ -44,11 +43,11 @@ impl Format {
     }
 }
 
-/// Refuses a path that is not a file: only `flash` writes cards, after checking that they are not
-/// in use.
+/// Rejects an output path that is not a regular file. Only `flash` writes to cards, because it
+/// checks that they are not in use.
 ///
 /// # Errors
-/// There is something other than a file at that path.
+/// The path is not a regular file, or its directory does not exist.
 pub fn check_output(output: &Path) -> Result<(), DiskError> {
     if output.metadata().is_ok_and(|found| !found.is_file()) {
         let text = format!(
@@ -65,10 +64,10 @@ pub fn check_output(output: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Moves a file to its final path, also on another file system.
+/// Moves a file to its final path, even across file systems.
 ///
 /// # Errors
-/// Writing failed; then nothing is left.
+/// Writing failed. No partial file is left behind.
 pub fn move_into_place(made: &Path, output: &Path) -> Result<(), DiskError> {
     if fs::rename(made, output).is_ok() {
         return Ok(());

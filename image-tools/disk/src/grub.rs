@@ -1,4 +1,4 @@
-//! GRUB for BIOS and UEFI: its programs, and the configuration that chooses a slot.
+//! Builds GRUB for BIOS and UEFI, and the configuration that selects a slot.
 
 use super::board::Board;
 use super::error::{DiskError, ErrorContext, failed_to};
@@ -8,7 +8,7 @@ use bramble_image_format::layout;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules with which GRUB finds its configuration, stores its choice and starts a kernel.
+/// The modules that GRUB needs to find its configuration, save the slot choice and boot a kernel.
 const MODULES: &[&str] = &[
     "part_msdos",
     "fat",
@@ -22,24 +22,23 @@ const MODULES: &[&str] = &[
     "reboot",
     "configfile",
 ];
-/// Position in the first sector of a jump that skips the correction of the drive number. Some
-/// BIOSes give a wrong number, so the jump is replaced by two bytes that do nothing, as in
-/// grub-install.
+/// Offset in the boot sector of the jump that skips the drive number fixup. Some BIOSes pass the
+/// wrong drive number, so the jump is replaced with two NOPs, as grub-install does.
 const DRIVE_CHECK_AT: usize = 0x66;
 const NOPS: [u8; 2] = [0x90, 0x90];
 
 /// GRUB's code before the first partition.
 pub struct Bios {
-    /// Code for the first sector.
+    /// Boot code for the MBR.
     pub code: Vec<u8>,
-    /// Code from the second sector on.
+    /// The core image, which starts at the second sector.
     pub core: Vec<u8>,
 }
 
-/// Creates the code that a BIOS starts.
+/// Builds the BIOS boot code.
 ///
 /// # Errors
-/// The package lacks a part, or `grub-mkimage` failed.
+/// A file is missing from the package, or `grub-mkimage` failed.
 pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     let directory = directory(packages, "i386-pc")?;
     let first = directory.join("boot.img");
@@ -57,10 +56,10 @@ pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     Ok(Bios { code, core })
 }
 
-/// Creates the program that UEFI starts, and the path where UEFI looks for it.
+/// Builds the UEFI executable and returns it with the path that the firmware loads it from.
 ///
 /// # Errors
-/// As [`bios`].
+/// See [`bios`].
 pub fn uefi(
     board: Board,
     packages: &[PathBuf],
@@ -70,7 +69,7 @@ pub fn uefi(
         Board::X86 => ("x86_64-efi", "EFI/BOOT/BOOTX64.EFI"),
         _ => ("arm64-efi", "EFI/BOOT/BOOTAA64.EFI"),
     };
-    // GRUB itself adds the partition from which it was started.
+    // GRUB prepends the partition that it was loaded from to the prefix.
     let program = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work)?;
     Ok((path, program))
 }
@@ -159,7 +158,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} in {text}");
         }
-        // Before even the kernel is read.
+        // The attempt is recorded before the kernel is read.
         assert!(text.find("save_env try") < text.find("linux ("));
         assert!(configuration(Board::Arm64Uefi).contains("ttyAMA0"));
     }

@@ -10,11 +10,11 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-/// Creates the initramfs. It is not compressed, because all its files are in the root too, so that
-/// they cost nothing when the whole image is compressed.
+/// Builds the initramfs. It is left uncompressed: all its files are also in the root file system,
+/// so the duplicates cost nothing once the whole image is compressed.
 ///
 /// # Errors
-/// A part cannot be read.
+/// An input file cannot be read.
 pub fn make(
     board: Board,
     init: &Path,
@@ -44,7 +44,7 @@ pub fn make(
     Ok(archive.finish())
 }
 
-/// Compresss without a date and a name.
+/// Compresses data with gzip, omitting the timestamp and file name.
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut packer = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
     let written = packer.write_all(bytes).and_then(|()| packer.finish());

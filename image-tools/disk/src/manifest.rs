@@ -1,4 +1,4 @@
-//! Creates the list of images that Raspberry Pi Imager reads (`rpi-imager --repo URL`).
+//! Generates the image manifest for Raspberry Pi Imager (`rpi-imager --repo URL`).
 
 use super::board::Board;
 use super::configure::check_complete;
@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The models from which users choose, each with Imager's name. Imager 2 requires this list.
+/// The models that users can select, each with its Imager tag. Imager 2 requires this list.
 const DEVICES: [(&str, &str); 4] = [
     ("Raspberry Pi 5", "pi5-64bit"),
     ("Raspberry Pi 4", "pi4-64bit"),
@@ -19,17 +19,17 @@ const DEVICES: [(&str, &str); 4] = [
     ("Raspberry Pi Zero 2 W", "pi3-64bit"),
 ];
 
-/// Information about all images.
+/// Release metadata shared by all images in the manifest.
 pub struct ReleaseInfo<'a> {
-    /// The URL of the directory from which they are downloaded.
+    /// The base URL from which the images are downloaded.
     pub url: &'a str,
     pub version: &'a str,
-    /// `2026-11-28`.
+    /// The release date, for example `2026-11-28`.
     pub date: &'a str,
     pub pi_5: bool,
 }
 
-/// Creates the list of images, compressed or not.
+/// Generates the manifest for a list of raw or compressed images.
 ///
 /// # Errors
 /// An image cannot be read.
@@ -55,7 +55,7 @@ pub fn make(images: &[PathBuf], about: &ReleaseInfo<'_>) -> Result<Value, DiskEr
     Ok(json!({ "imager": { "devices": devices }, "os_list": entries }))
 }
 
-/// Imager's tags for the models on which an image boots.
+/// Returns Imager's tags for the models that an image boots on.
 fn models(board: Board, about: &ReleaseInfo<'_>) -> &'static [&'static str] {
     match board {
         Board::Pi5 => &["pi5-64bit"],
@@ -93,12 +93,12 @@ fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
         "image_download_sha256": packed.1,
         "release_date": about.date,
         "devices": models(board, about),
-        // Imager's own settings would have no effect.
+        // Disable Imager's OS customization, which would have no effect.
         "init_format": "none",
     }))
 }
 
-/// A file's name in the form for a URL (RFC 3986).
+/// Percent-encodes a file name for use in a URL (RFC 3986).
 fn encoded(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let encode =

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use thiserror::Error;
 
-/// Bytes of the record, and of the unit in `Partition`.
+/// Size of a sector in bytes. The MBR is one sector, and `Partition` counts in sectors.
 pub const SECTOR_BYTES: u64 = 512;
-/// End of a boot loader's code, and start of the disk's signature, in bytes.
+/// Size of the boot code in bytes. The disk signature follows immediately.
 pub const CODE_BYTES: usize = 440;
 const TABLE_AT: usize = 446;
 const ENTRY_BYTES: usize = 16;
@@ -36,7 +36,7 @@ pub struct Partition {
 
 impl Partition {
     /// # Errors
-    /// The numbers are too large for an MBR.
+    /// The range exceeds the MBR's 32-bit sector numbers.
     pub fn new(kind: u8, bytes: Range<u64>) -> Result<Partition, MbrError> {
         let sectors = |bytes: u64| u32::try_from(bytes / SECTOR_BYTES).map_err(|_| MbrError::Large);
         let (start, end) = (sectors(bytes.start)?, sectors(bytes.end)?);
@@ -49,7 +49,8 @@ impl Partition {
     }
 }
 
-/// Creates a first sector. The first partition is the active one, which some BIOSes need.
+/// Builds an MBR sector. The first partition is marked active, because some BIOSes require an
+/// active partition.
 pub fn write(code: &[u8], signature: u32, partitions: &[Partition; 4]) -> [u8; 512] {
     let mut sector = [0; 512];
     let length = code.len().min(CODE_BYTES);
@@ -85,10 +86,10 @@ pub fn end(sector: &[u8; 512]) -> Result<u64, MbrError> {
     ends.max().map_or_else(|| partition(sector, 1).map(|partition| partition.bytes().end), Ok)
 }
 
-/// Reads one partition, counted from 1.
+/// Parses a partition entry. `number` is 1-based.
 ///
 /// # Errors
-/// There is no partition table, or no such partition in it.
+/// There is no partition table, or the partition does not exist.
 pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError> {
     const PROTECTIVE: u8 = 0xee;
     if sector[510..] != BOOT_SIGNATURE {

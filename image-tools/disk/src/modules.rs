@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// A module, with the information in its file.
+/// A kernel module and its `.modinfo` metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Module {
-    /// Relative to the directory of the kernel's version: `kernel/fs/ext4/ext4.ko`.
+    /// Path relative to `lib/modules/VERSION`, for example `kernel/fs/ext4/ext4.ko`.
     pub path: String,
     depends: Vec<String>,
     soft_before: Vec<String>,
@@ -23,7 +23,7 @@ pub struct Module {
 #[derive(Default)]
 pub struct Modules {
     by_name: BTreeMap<String, Module>,
-    /// Names under which modules are known besides their own (`crc32c`), with these modules.
+    /// Maps each alias, such as `crc32c`, to the modules that provide it.
     by_alias: BTreeMap<String, Vec<String>>,
     built_in: BTreeSet<String>,
 }
@@ -77,11 +77,11 @@ impl Modules {
         self.by_name.insert(name, module);
     }
 
-    /// Checks that the kernel has all of these, as modules or built in.
+    /// Checks that each name is available as a module or built into the kernel. Otherwise a node
+    /// could boot without its SD card or network driver.
     ///
     /// # Errors
-    /// The kernel lacks some, which are named: a machine would start without its card or its
-    /// network.
+    /// Some modules are missing. The error lists them.
     pub fn check(&self, names: &[&str]) -> Result<(), DiskError> {
         let known =
             |name: &&str| self.has(name) || self.by_alias.contains_key(&normalize_name(name));
@@ -93,9 +93,8 @@ impl Modules {
         Err(DiskError::Refused(text))
     }
 
-    /// Returns the named modules with their dependencies, in order of loading. Names that the
-    /// kernel does not have are left out: some are built in, and [`Modules::check`] checks the
-    /// necessary ones.
+    /// Returns the named modules and their dependencies, in load order. Unknown names are skipped,
+    /// because some are built in and [`Modules::check`] verifies the required modules.
     pub fn closure<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<&Module> {
         let mut order = Vec::new();
         let mut seen = BTreeSet::new();
@@ -172,8 +171,8 @@ impl Module {
     }
 }
 
-/// Compressed modules are stored uncompressed: the image compresses better, and the node need not
-/// unpack them.
+/// Strips the `.xz` suffix. Modules are stored uncompressed, so that the image compresses better
+/// and the node does not have to decompress them.
 fn plain_path(path: &str) -> String {
     path.strip_suffix(".xz").unwrap_or(path).to_string()
 }
@@ -222,7 +221,7 @@ fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
     Ok(unpacked)
 }
 
-/// depmod's files for these modules: name and content.
+/// Returns the name and content of each depmod index file for the chosen modules.
 pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, String)> {
     let (mut dep, mut alias, mut soft) = (String::new(), String::new(), String::new());
     for module in chosen {
@@ -255,7 +254,7 @@ pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, Str
     ]
 }
 
-/// A module and its hard dependencies, in order of loading.
+/// Returns a module and its hard dependencies, in load order.
 fn hard_closure(all: &Modules, name: &str) -> Vec<String> {
     fn visit(all: &Modules, name: &str, order: &mut Vec<String>) {
         let Some(module) = all.by_name.get(name) else { return };

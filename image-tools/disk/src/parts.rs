@@ -8,7 +8,7 @@ use super::pi::PiFiles;
 use super::progress::Progress;
 use std::path::{Path, PathBuf};
 
-/// All parts for a board, in the cache.
+/// The cached components of a board's image.
 pub struct Parts {
     pub kernel: PathBuf,
     pub modules_directory: PathBuf,
@@ -18,11 +18,12 @@ pub struct Parts {
     pub programs: Vec<PathBuf>,
     pub busybox: PathBuf,
     pub ca_certificates: PathBuf,
-    /// Names and versions.
+    /// The name and version of each package.
     pub packages: Vec<(String, String)>,
 }
 
-/// Fetches what `cache` lacks. With `pi_files`, the kernel comes from that directory.
+/// Downloads the packages that are missing from `cache`. With `pi_files`, the kernel comes from
+/// that directory.
 ///
 /// # Errors
 /// A package cannot be fetched, or lacks a file or module that the board needs.
@@ -55,7 +56,7 @@ pub fn fetch_parts(
     let mut firmware = trees(apt.unpack(board.firmware(), false)?);
     progress.step("downloading the kernel");
     if let Some(suite) = board.kernel_suite() {
-        // Each `Apt` locks the cache.
+        // Release the cache lock first, because each `Apt` acquires it.
         drop(apt);
         apt = open(Some(suite))?;
         firmware.extend(trees(apt.unpack(board.suite_firmware(), false)?));
@@ -72,7 +73,7 @@ pub fn fetch_parts(
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let version = names[0].trim_start_matches("linux-image-");
             let trees = trees(apt.unpack(&names, false)?);
-            // Newer kernels have this list and the modules in different packages.
+            // Newer kernels ship `modules.builtin` and the modules in separate packages.
             built_in = find(&trees, &format!("lib/modules/{version}/modules.builtin"))?;
             locate_kernel(board, &trees, version, &firmware)?
         }
@@ -95,7 +96,7 @@ pub fn fetch_parts(
     })
 }
 
-/// A path in one of the unpacked packages, with or without `usr/` in front.
+/// Finds a path in the unpacked packages, with or without a `usr/` prefix.
 fn find(trees: &[PathBuf], path: &str) -> Result<PathBuf, DiskError> {
     let mut candidates =
         trees.iter().flat_map(|tree| [tree.join(path), tree.join("usr").join(path)]);

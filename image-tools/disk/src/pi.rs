@@ -6,12 +6,13 @@ use super::fat::{Content, Volume};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Read by the chip itself on models before the 4, and only from the first partition.
+/// The first-stage boot loader. Before the Pi 4, the SoC loads it directly, and only from the first
+/// partition.
 const FIRST_STAGE: &str = "bootcode.bin";
-/// The second stage and its data; other variants are for cameras and for debugging.
+/// The second-stage firmware and its fixup files. The camera and debug variants are omitted.
 const STAGES: [&str; 4] = ["start.elf", "fixup.dat", "start4.elf", "fixup4.dat"];
-/// Models before the 5: the device tree with Debian's name, the file that starts the system, and
-/// its data.
+/// Models before the Pi 5, each with its device tree (as Debian names it), second-stage firmware
+/// and fixup file.
 const MODELS: [(&str, [&str; 3]); 6] = [
     ("3 B", ["bcm2837-rpi-3-b.dtb", "start.elf", "fixup.dat"]),
     ("3 B+", ["bcm2837-rpi-3-b-plus.dtb", "start.elf", "fixup.dat"]),
@@ -20,7 +21,8 @@ const MODELS: [(&str, [&str; 3]); 6] = [
     ("4 B", ["bcm2711-rpi-4-b.dtb", "start4.elf", "fixup4.dat"]),
     ("400", ["bcm2711-rpi-400.dtb", "start4.elf", "fixup4.dat"]),
 ];
-/// The Pi 5 with the C1 and with the D0 stepping of its SoC. Its firmware is in its own flash.
+/// Device trees for the C1 and D0 steppings of the Pi 5's SoC. The Pi 5's firmware is in onboard
+/// flash.
 const PI_5_TREES: [&str; 2] = ["bcm2712-rpi-5-b.dtb", "bcm2712-d-rpi-5-b.dtb"];
 /// The vendor kernel for all 64-bit models.
 const KERNEL: &str = "kernel8.img";
@@ -31,7 +33,7 @@ pub struct PiFiles {
     /// `lib/modules/VERSION`.
     pub modules: PathBuf,
     board: Board,
-    /// The directory with the stages; a Pi 5 needs none.
+    /// The directory with the boot firmware. A Pi 5 does not need it.
     firmware: Option<PathBuf>,
     /// The directory with the device trees.
     trees: PathBuf,
@@ -44,7 +46,7 @@ impl PiFiles {
     /// Uses the distribution's firmware packages, device trees, kernel and modules.
     ///
     /// # Errors
-    /// A package lacks a part.
+    /// A required file is missing from the packages.
     pub fn from_packages(
         board: Board,
         firmware: &[PathBuf],
@@ -79,11 +81,12 @@ impl PiFiles {
         })
     }
 
-    /// Uses a directory: `boot/` (or the directory itself) with stages, device trees, `overlays/`
-    /// and `kernel8.img`, and `modules/VERSION` or `lib/modules/VERSION`.
+    /// Uses a directory of vendor files. `boot/` (or the directory itself) must hold the boot
+    /// firmware, device trees, `overlays/` and `kernel8.img`. Modules must be in `modules/VERSION`
+    /// or `lib/modules/VERSION`.
     ///
     /// # Errors
-    /// A part is missing, or there are modules of several kernels.
+    /// A file is missing, or there are modules for several kernels.
     pub fn from_directory(directory: &Path) -> Result<PiFiles, DiskError> {
         let shown = directory.display();
         let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
@@ -124,8 +127,7 @@ impl PiFiles {
         })
     }
 
-    /// Adds the files that the firmware reads to a slot. A Pi 5 has its stages in its own flash
-    /// memory.
+    /// Adds the Pi's boot files to a slot. A Pi 5 has its boot firmware in onboard flash.
     ///
     /// # Errors
     /// A directory cannot be read.
@@ -178,7 +180,7 @@ impl PiFiles {
     fn configuration(&self) -> String {
         let kernel = bramble_image_format::layout::KERNEL_FILE;
         let initramfs = bramble_image_format::layout::INITRAMFS_FILE;
-        // The distribution's device trees have no parameters.
+        // The distribution's device trees do not support `dtparam`.
         let (own, parameters) = match self.vendor_kernel {
             true => ("", "dtparam=i2c_arm=on\ndtparam=spi=on\ndtparam=watchdog=on\n"),
             false if self.board == Board::Pi5 => (

@@ -1,19 +1,20 @@
-//! Shows the progress of long work, as steps or bytes; shows nothing without a terminal.
+//! Progress bars for long operations, counted in steps or bytes. They are hidden without a
+//! terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A progress bar, which is removed when this is dropped.
+/// A progress bar that is cleared on drop.
 pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    /// A bar for a number of steps with names.
+    /// Creates a bar that counts named steps.
     pub fn steps(steps: u64) -> Progress {
         Progress::with(ProgressBar::new(steps), "{bar:32} {pos}/{len} {wide_msg}")
     }
 
-    /// A bar for a number of bytes.
+    /// Creates a bar that counts bytes.
     pub fn bytes(bytes: u64, what: &'static str) -> Progress {
         let bar = ProgressBar::new(bytes).with_message(what);
         Progress::with(bar, "{bar:32} {bytes}/{total_bytes} {eta} {wide_msg}")
@@ -30,7 +31,7 @@ impl Progress {
         }
     }
 
-    /// Shows that the next step begins.
+    /// Advances to the next step and shows its name.
     pub fn step(&self, name: &'static str) {
         self.bar.set_message(name);
         self.bar.inc(1);
@@ -41,7 +42,7 @@ impl Progress {
         self.bar.set_message(text);
     }
 
-    /// Prints a line above the bar, which remains.
+    /// Prints a line above the bar without clearing the bar.
     pub fn println(&self, line: &str) {
         self.bar.suspend(|| println!("{line}"));
     }

@@ -1,4 +1,4 @@
-//! The read-only root of a node: its files, and its squashfs.
+//! Assembles a node's read-only root file system and builds its squashfs.
 
 use super::board::{Board, NFTABLES_PREFIX};
 use super::elf::Elf;
@@ -14,18 +14,18 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-/// Directories for mounts, or for writing.
+/// Mount points and writable directories.
 const MOUNT_POINTS: [&str; 9] =
     ["boot", "dev", "etc", "mnt", "proc", "root", "run", "sys", "var/lib/bramble"];
-/// Directories that are below `usr`, with links at the top, where packages and users expect them
-/// too.
+/// The merged-`/usr` directories. Each gets a top-level symlink, because packages and users expect
+/// both paths.
 const MERGED: [&str; 4] = ["bin", "sbin", "lib", "lib64"];
 /// The squashfs is uncompressed because images and updates are compressed as a whole: xz reduces it
 /// to 11 MB, but a zstd squashfs only to 14 MB. Nodes also boot faster: an emulated PC read the
 /// bramble binary in 0.6 s uncompressed, 1.9 s with zstd and 9 s with xz.
 const UNCOMPRESSED_FLAGS: [&str; 3] = ["-noI", "-noD", "-noF"];
 
-/// The files of a root, by their path without a leading `/`.
+/// The files of a root file system, keyed by path without the leading `/`.
 #[derive(Default)]
 pub struct Tree {
     nodes: BTreeMap<String, Node>,
@@ -58,7 +58,7 @@ impl Tree {
         self.nodes.contains_key(path)
     }
 
-    /// Writes all files below a directory that does not exist yet.
+    /// Writes the tree to a new directory.
     fn write(&self, top: &Path) -> Result<(), DiskError> {
         let make = |path: &Path| fs::create_dir_all(path).with_context(failed_to("create", path));
         make(top)?;
@@ -93,7 +93,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Creates a squashfs of the files: owned by root, without dates.
+    /// Builds a squashfs in which all files are owned by root and have zero timestamps.
     ///
     /// # Errors
     /// `mksquashfs` failed.
@@ -111,15 +111,15 @@ impl Tree {
     }
 }
 
-/// The parts of a root.
+/// The inputs for building the root file system.
 pub struct Parts<'a> {
     pub board: Board,
     pub bramble: &'a Path,
     pub init: &'a Path,
     pub version: &'a str,
-    /// Unpacked packages of programs and their libraries.
+    /// Unpacked packages with executables and their libraries.
     pub packages: &'a [PathBuf],
-    /// Unpacked packages of firmware.
+    /// Unpacked firmware packages.
     pub firmware: &'a [PathBuf],
     /// A directory like `/lib/firmware`.
     pub more_firmware: Option<&'a Path>,
@@ -166,7 +166,7 @@ fn settings(tree: &mut Tree, parts: &Parts<'_>) {
         "etc/passwd",
         "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n",
     );
-    // No password is valid: ssh accepts only keys, and the console has no login.
+    // Password login is disabled: SSH accepts only keys, and the console has no login prompt.
     tree.file("etc/shadow", 0o600, Content::Bytes(b"root:*:::::::\nnobody:*:::::::\n".to_vec()));
     tree.text("etc/group", "root:x:0:\nnogroup:x:65534:\n");
     tree.text("etc/shells", "/bin/sh\n");
@@ -199,7 +199,7 @@ fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Adds the programs of a board, and every library that they need.
+/// Adds the board's executables and all shared libraries that they need.
 fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let mut wanted: Vec<(String, PathBuf)> = Vec::new();
     for program in parts.board.programs() {
@@ -218,7 +218,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
         let needed = needed.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
         tree.file(&path, 0o755, Content::Bytes(bytes));
         for name in needed.into_iter().filter(|name| seen.insert(name.clone())) {
-            // A loader's name includes its path, a library's does not.
+            // The dynamic loader is referenced by absolute path, libraries only by file name.
             let library = name.rsplit('/').next().unwrap_or(&name);
             let found = library_of(parts.packages, library).ok_or_else(|| {
                 DiskError::Refused(format!("{path} needs {name}, which no package provides"))
@@ -234,7 +234,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// A file of one of the packages; its path may lack `usr`.
+/// Finds a file in the packages, with or without its `usr/` prefix.
 fn find(packages: &[PathBuf], path: &str) -> Option<PathBuf> {
     let short = path.strip_prefix("usr/").unwrap_or(path);
     let paths = packages.iter().flat_map(|tree| [tree.join(path), tree.join(short)]);
@@ -248,7 +248,7 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
             let below = fs::read_dir(&directory).into_iter().flatten().flatten();
             let places = below.map(|entry| entry.path()).chain([directory]);
             if let Some(found) = places.map(|place| place.join(name)).find(|path| path.is_file()) {
-                // The link's target: other packages may not have the link.
+                // Resolve symlinks to the real file, because other packages may lack the link.
                 return found.canonicalize().ok();
             }
         }
@@ -256,7 +256,7 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
     None
 }
 
-/// Adds busybox with links for all its names.
+/// Adds busybox and a symlink for each applet.
 fn busybox(tree: &mut Tree, path: &Path) -> Result<(), DiskError> {
     let bytes = fs::read(path).with_context(failed_to("read", path))?;
     let names = applets(&bytes);
@@ -317,7 +317,7 @@ mod tests {
         let text = b"x\0usage: [x\0[\0[[\0acpid\0ash\0sh\0zcat\0\0\0more";
         assert_eq!(applets(text), ["[", "[[", "acpid", "ash", "sh", "zcat"]);
         assert!(applets(b"nothing").is_empty());
-        // This machine's own busybox, which can list its names itself.
+        // Compare with the host's busybox, which can list its own applets.
         let path = std::env::var("PATH").unwrap();
         let busybox = std::env::split_paths(&path).map(|dir| dir.join("busybox"));
         let busybox = busybox.into_iter().find(|path| path.exists()).unwrap();

@@ -7,7 +7,7 @@ use bramble_image_format::{NodeConfig, layout, text};
 use std::path::Path;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
-/// The settings to change; `None` or empty ones stay as they are.
+/// The settings to change. Fields that are `None` or empty are left unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub hostname: Option<String>,
@@ -22,9 +22,9 @@ pub struct Settings {
     pub gateway: Option<String>,
     pub dns: Vec<String>,
     pub ssh_keys: Vec<String>,
-    /// PEM.
+    /// CA certificates in PEM format.
     pub ca_certificates: Vec<String>,
-    /// Settings of bramble itself, `(name, value)`.
+    /// Name-value pairs for the `[bramble]` section.
     pub bramble: Vec<(String, String)>,
     /// Settings to remove first: `hostname`, `network`, `network.dns`.
     pub unset: Vec<String>,
@@ -70,7 +70,7 @@ impl Settings {
         texts.iter().all(|text| text.is_none()) && lists.iter().all(|empty| *empty) && pairs
     }
 
-    /// Changes the text of a `bramble.toml`.
+    /// Applies the settings to the text of a `bramble.toml` and returns the new text.
     ///
     /// # Errors
     /// The text is not valid TOML, or a node would not accept the result.
@@ -81,14 +81,14 @@ impl Settings {
             return Err(DiskError::Refused(text.into()));
         }
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        // Keep the line ends of Windows, for the user's editor.
+        // Preserve Windows line endings for the user's editor.
         let windows = text.contains("\r\n");
         let mut text = unset(&text.replace("\r\n", "\n"), &self.unset)?;
         let old = NodeConfig::parse(&text).0.token;
         if let (Some(new), Token::Given(old), None) = (&self.token, &old, &self.cluster)
             && new != old
         {
-            // This was the name of the old token's cluster.
+            // The cluster name belonged to the old token.
             text = unset(&text, &["cluster".into()])?;
         }
         let mut file: DocumentMut = text.parse().map_err(not_toml)?;
@@ -190,7 +190,7 @@ fn set(table: &mut dyn TableLike, key: &str, text: &Option<String>) {
     }
 }
 
-/// A value that replaces another keeps the comments around it.
+/// Sets a key. Replacing a value preserves the comments around it.
 fn put(table: &mut dyn TableLike, key: &str, mut new: Value) {
     match table.get_mut(key).and_then(Item::as_value_mut) {
         Some(old) => {
@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(found.wifi.as_ref().unwrap().ssid, "my \"home\"");
         assert_eq!(found.network.dns.len(), 1);
         assert_eq!(found.bramble.len(), 2);
-        // Each setting is where its example was.
+        // Each setting replaces its commented-out example in place.
         let order =
             ["hostname", "token", "role", "attributes", "[wifi]", "ssid", "[network]", "dns"];
         let places: Vec<_> = order
@@ -311,8 +311,7 @@ mod tests {
             .map(|key| text.find(&format!("\n{key}")).unwrap_or_else(|| panic!("{key}: {text}")))
             .collect();
         assert!(places.is_sorted(), "{text}");
-        // Applying the same settings again changes nothing, and another setting changes only
-        // itself.
+        // Applying is idempotent, and changing one setting leaves the rest untouched.
         assert_eq!(all().apply(&text).unwrap(), text);
         let other = Settings { hostname: some("pi-2"), ..Settings::default() };
         assert_eq!(other.apply(&text).unwrap(), text.replace("\"pi-1\"", "\"pi-2\""));
@@ -320,7 +319,7 @@ mod tests {
         assert!(Settings::default().is_empty() && !other.is_empty());
         let windows = |text: &str| text.replace('\n', "\r\n");
         assert_eq!(other.apply(&windows(&text)).unwrap(), windows(&other.apply(&text).unwrap()));
-        // A token of another cluster removes the first cluster's name.
+        // Setting another cluster's token removes the old cluster name.
         let moved = Settings { token: some("BRAMBLE-1-ef-gh"), ..Settings::default() };
         assert_eq!(NodeConfig::parse(&moved.apply(&text).unwrap()).0.cluster, None);
         let same = Settings { token: some("BRAMBLE-1-ab-cd"), ..Settings::default() };
@@ -342,7 +341,7 @@ mod tests {
         assert!(complaints.is_empty(), "{complaints:?}: {text}");
         assert_eq!(found.hostname.as_deref(), Some("pi-kitchen"));
         assert_eq!(found.wifi.unwrap().country.as_deref(), Some("DE"));
-        // A section without an example is added at the end; a key below all comments does not move.
+        // A section without an example is appended, and a key below the comments stays in place.
         let own = "# mine\n#[wifi]\n#ssid = \"x\"\nrole = \"agent\" # no votes\n# end\n";
         let text = open.apply(own).unwrap();
         assert!(text.starts_with(own), "{text}");

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::process::{Command, Output, Stdio};
 
-/// Programs, and the packages that contain them.
+/// Host tools and the Debian packages that provide them.
 const PACKAGES: [(&str, &str); 12] = [
     ("apt-get", "apt"),
     ("apt-cache", "apt"),
@@ -33,10 +33,10 @@ pub fn tool(program: &str) -> Command {
     command
 }
 
-/// Checks that programs are installed, before long work begins.
+/// Checks that the tools are installed, so that a long operation fails early.
 ///
 /// # Errors
-/// Some are missing: all of these are named.
+/// Some tools are missing. The error lists all of them.
 pub fn check(programs: &[&str]) -> Result<(), DiskError> {
     let missing = |program: &&str| {
         // Only whether the tool starts matters, not its exit status.
@@ -57,10 +57,10 @@ fn not_installed(programs: &[&str]) -> DiskError {
     DiskError::NoTool { programs: programs.join(", "), packages }
 }
 
-/// Runs a program until it ends and returns its standard output.
+/// Runs a command to completion and returns its stdout.
 ///
 /// # Errors
-/// The program is not installed, or it failed.
+/// The command is not installed, or it failed.
 pub fn run(command: &mut Command) -> Result<Vec<u8>, DiskError> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = match command.output() {

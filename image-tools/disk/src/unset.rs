@@ -1,15 +1,15 @@
-//! Removes settings from the text of a `bramble.toml`, and keeps all other lines.
+//! Removes settings from a `bramble.toml`, preserving all other lines.
 
 use super::error::DiskError;
 use bramble_image_format::{config, layout};
 use std::ops::Range;
 use toml_edit::{Document, DocumentMut, Item, Key, Table};
 
-/// Removes settings from the text, which is TOML. They have the names of the file: `hostname`, or
-/// `network` for a whole section and `network.dns` for a part of one.
+/// Removes settings from TOML text. Names are keys in the file: `hostname`, `network` for a whole
+/// section, or `network.dns` for one key in a section.
 ///
 /// # Errors
-/// There is no setting of that name. One that is not set is no error.
+/// A name is not a known setting. Removing a known setting that is not set succeeds.
 pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
     let mut text = text.to_string();
     for name in names {
@@ -48,7 +48,7 @@ fn without(text: &str, top: &str, key: Option<&str>) -> Result<String, DiskError
     if let Some(section) = found.as_table() {
         return Ok(cut(text, entries(text, section, |name| name == key)));
     }
-    // The whole section is written on one line.
+    // The section is an inline table.
     let mut file: DocumentMut = text.parse().map_err(not_toml)?;
     if let Some(table) = file.get_mut(top).and_then(Item::as_table_like_mut) {
         table.remove(key);
@@ -64,7 +64,7 @@ pub fn not_toml(error: toml_edit::TomlError) -> DiskError {
     DiskError::Refused(format!("{} is not valid TOML: {error}", layout::CONFIG_FILE))
 }
 
-/// Returns the positions of a section's entries with wanted names.
+/// Returns the byte ranges of the section's entries whose names match `wanted`.
 fn entries(text: &str, section: &Table, wanted: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
     let all = section.iter().filter(|(name, _)| wanted(name));
     all.filter_map(|(name, _)| section.get_key_value(name))
@@ -78,7 +78,7 @@ fn lines(text: &str, key: &Key, item: &Item) -> Range<usize> {
     start..item.span().map_or(start, |span| span.end)
 }
 
-/// Removes all lines that contain a part of these ranges.
+/// Removes every line that overlaps one of the ranges.
 fn cut(text: &str, places: Vec<Range<usize>>) -> String {
     let mut kept = String::with_capacity(text.len());
     let mut start = 0;

@@ -14,7 +14,7 @@ use std::path::Path;
 /// Higher compression levels take twice as long and save only 2.5%.
 const COMPRESSION_LEVEL: Compression = Compression::new(4);
 
-/// Writes the used part of a disk's slot, which begins at `start`, compressed and after a header.
+/// Writes a header followed by the compressed, used part of the slot at offset `start`.
 ///
 /// # Errors
 /// The disk cannot be read, or the file cannot be written.

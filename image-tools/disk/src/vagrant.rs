@@ -1,6 +1,7 @@
-//! Creates boxes for Vagrant from an x86 image.
+//! Creates Vagrant boxes from an x86 image.
 //!
-//! The machine has no login for Vagrant: the Vagrantfile that uses it has to say so (`tests/lab`).
+//! The VM has no Vagrant login, so a Vagrantfile that uses the box must account for that (see
+//! `tests/lab`).
 
 use super::configure::release;
 use super::error::{DiskError, ErrorContext, failed_to};
@@ -13,7 +14,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 const GIB: u64 = 1 << 30;
-/// Size of a machine's disk, of which only the written part takes space, in bytes.
+/// Virtual size of a VM's disk, in bytes. Only written blocks take up space.
 pub const DISK_BYTES: u64 = 8 * GIB;
 
 /// A Vagrant provider.
@@ -26,7 +27,7 @@ pub enum Provider {
 /// Creates a box from an image.
 ///
 /// # Errors
-/// This is not an x86 image, or reading, writing or `qemu-img` failed.
+/// The image is not an x86 image, or I/O or `qemu-img` failed.
 pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Result<(), DiskError> {
     check_output(output)?;
     if fs::canonicalize(output)
@@ -69,7 +70,7 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     fs::rename(&made, output).with_context(failed_to("write", output))
 }
 
-/// The files of a box: text, or (empty) the disk.
+/// The names and contents of a box's files. Empty content stands for the disk image.
 type Files = Vec<(&'static str, String)>;
 
 fn libvirt(gib: u64) -> Files {
@@ -143,7 +144,7 @@ fn ovf_descriptor(bytes: u64) -> String {
     )
 }
 
-/// Writes the archive without dates and names of users.
+/// Writes the box archive without timestamps or user names.
 fn pack(files: &Files, disk: &Path, output: &Path) -> std::io::Result<()> {
     let packer = GzBuilder::new().mtime(0).write(File::create(output)?, Compression::fast());
     let mut archive = tar::Builder::new(packer);

@@ -11,9 +11,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const CHIPS: [&str; 6] = ["43430", "43430b0", "43436", "43436s", "43455", "43456"];
-/// Directories below that of the firmware.
+/// Subdirectories of the firmware directory to search.
 const DIRECTORIES: [&str; 3] = ["brcm", "cypress", ""];
-/// Files that must exist, and their models.
+/// Required firmware files and the models that need them.
 const NEEDED: [(&str, &str); 4] = [
     ("brcm/brcmfmac43430-sdio.bin", "3 B"),
     ("brcm/brcmfmac43455-sdio.bin", "3 B+ and 4"),
@@ -25,8 +25,8 @@ const NEEDED_PI_5: [(&str, &str); 3] = [
     ("brcm/brcmfmac43455-sdio.raspberrypi,5-model-b.txt", "5"),
     ("regulatory.db", "5"),
 ];
-/// Only the Raspberry Pi vendor package this file; without it, a Zero 2 W has no network at all.
-/// The driver first looks for the name with the model.
+/// Firmware for the Zero 2 W, which has no network at all without it. Only the Raspberry Pi vendor
+/// packages it. The driver tries the model-specific name first.
 const ZERO_2_W: [&str; 2] =
     ["brcm/brcmfmac43430b0-sdio.raspberrypi,model-zero-2-w.bin", "brcm/brcmfmac43430b0-sdio.bin"];
 /// File name suffixes of the variants that an install script selects, and of those it skips.
@@ -36,15 +36,15 @@ const LINKS_MAX: usize = 8;
 
 enum File {
     Here(PathBuf),
-    /// The target, in the form of the keys.
+    /// The link target, as a path relative to `/lib/firmware`.
     Link(String),
 }
 
-/// Files by their path below `/lib/firmware`.
+/// Firmware files, keyed by path relative to `/lib/firmware`.
 type Files = BTreeMap<String, File>;
 
-/// Adds the wireless firmware of unpacked `packages`, and of directories like `/lib/firmware` in
-/// `more`, to a root. Returns notes for the user.
+/// Adds wireless firmware to the root file system from the unpacked `packages` and from `more`, a
+/// directory laid out like `/lib/firmware`. Returns warnings for the user.
 ///
 /// # Errors
 /// A model's firmware is missing, or a link to it is broken.
@@ -86,7 +86,7 @@ pub fn add(
     Ok((board == Board::Pi && !there).then_some(note).into_iter().collect())
 }
 
-/// Reads the wanted files in a directory of firmware.
+/// Collects the relevant files from a firmware directory.
 fn read(place: &Path, files: &mut Files) {
     for directory in DIRECTORIES {
         for entry in fs::read_dir(place.join(directory)).into_iter().flatten().flatten() {
@@ -95,7 +95,7 @@ fn read(place: &Path, files: &mut Files) {
                 continue;
             }
             let file = match fs::read_link(entry.path()) {
-                // A link to /etc/alternatives, by which a system chooses between files.
+                // Skip links into /etc/alternatives, which a system uses to select a variant.
                 Ok(target) if target.is_absolute() => continue,
                 Ok(target) => File::Link(resolve_relative(directory, &target.to_string_lossy())),
                 Err(_) => File::Here(entry.path()),
@@ -113,7 +113,7 @@ fn is_wanted(name: &str) -> bool {
     wanted && !NOT_CHOSEN.iter().any(|ending| name.contains(ending))
 }
 
-/// Returns the name that a package's script would have given to a file.
+/// Returns the name under which the package's install script would expose a file.
 fn chosen(name: &str) -> String {
     CHOSEN.iter().fold(name.to_string(), |name, ending| name.replace(ending, ""))
 }
@@ -131,7 +131,7 @@ fn resolve_relative(directory: &str, name: &str) -> String {
     parts.join("/")
 }
 
-/// Returns the file behind a name, after following links.
+/// Resolves a name to a file, following symlinks.
 fn find<'a>(files: &'a Files, name: &str) -> Option<&'a Path> {
     let mut name = name.to_string();
     for _ in 0..LINKS_MAX {

@@ -1,19 +1,19 @@
-//! A temporary directory, removed when it is dropped.
+//! Temporary working directories for builds.
 
 use super::error::{DiskError, ErrorContext, failed_to};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Removed with its content when dropped.
+/// A temporary directory that is removed recursively on drop.
 pub struct WorkDir {
     top: PathBuf,
 }
 
 impl WorkDir {
-    /// Creates a directory below `within` that only this process uses.
+    /// Creates a directory under `within` that is private to this process.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// The directory cannot be created.
     pub fn new(within: &Path) -> Result<WorkDir, DiskError> {
         fs::create_dir_all(within).with_context(failed_to("create", within))?;
         remove_stale(within);
@@ -37,10 +37,10 @@ impl WorkDir {
         self.top.join(name)
     }
 
-    /// Creates a directory in it.
+    /// Creates a subdirectory.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// The subdirectory cannot be created.
     pub fn directory(&self, name: &str) -> Result<PathBuf, DiskError> {
         let path = self.path(name);
         fs::create_dir_all(&path).with_context(failed_to("create", &path)).map(|()| path)
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn only_stale_work_directories_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        // No process can have such a large number.
+        // 4194305 exceeds the maximum PID.
         let (left, used) = (dir.path().join("work-4194305-0"), dir.path().join("work-1-0"));
         let others = dir.path().join("work-of-mine");
         for path in [&left, &used, &others] {

@@ -25,7 +25,7 @@ pub enum BootError {
     Autoboot,
 }
 
-/// One of the two systems on a disk.
+/// One of the two A/B system partitions on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Slot {
@@ -52,7 +52,7 @@ impl Slot {
         [Slot::A, Slot::B].into_iter().find(|slot| slot.partition().to_string() == number)
     }
 
-    /// Number of its partition.
+    /// Returns the slot's partition number.
     pub fn partition(self) -> u32 {
         layout::slot_partition(self)
     }
@@ -90,28 +90,28 @@ impl BootChoice {
         BootChoice { slot, once: None }
     }
 
-    /// Returns the slot that is started next, and the choice after that, as grub.cfg decides.
+    /// Returns the slot that boots next and the choice that remains afterwards, mirroring grub.cfg.
     pub fn next(self) -> (Slot, BootChoice) {
         (self.once.unwrap_or(self.slot), BootChoice::permanent(self.slot))
     }
 }
 
-/// Reads GRUB's environment block. Damaged values are ignored: a node then starts slot A, as
-/// grub.cfg does without a value.
+/// Parses GRUB's environment block. Corrupt values are ignored, so the slot defaults to A, as in
+/// grub.cfg.
 ///
 /// # Errors
-/// This is not an environment block.
+/// The data is not an environment block.
 pub fn read_grub(block: &[u8]) -> Result<BootChoice, BootError> {
     let values = grub_values(block)?;
     let slot = |key| values.get(key).and_then(|value| value.parse().ok());
     Ok(BootChoice { slot: slot(GRUB_SLOT).unwrap_or(Slot::A), once: slot(GRUB_TRY) })
 }
 
-/// Writes a choice into a block, and keeps its other values; without a block, or with a damaged
-/// one, creates a new one.
+/// Writes a choice into an environment block, preserving its other variables. Creates a new block
+/// if the old block is missing or corrupt.
 ///
 /// # Errors
-/// The other values in the block leave no space.
+/// The other variables leave no space for the choice.
 pub fn write_grub(old: Option<&[u8]>, choice: BootChoice) -> Result<Vec<u8>, BootError> {
     let mut values = old.and_then(|old| grub_values(old).ok()).unwrap_or_default();
     values.insert(GRUB_SLOT.into(), choice.slot.to_string());
@@ -141,11 +141,11 @@ fn grub_values(block: &[u8]) -> Result<BTreeMap<String, String>, BootError> {
         .collect())
 }
 
-/// Comment in `autoboot.txt` with the default slot.
+/// Prefix of the comment in `autoboot.txt` that records the default slot.
 const AUTOBOOT_DEFAULT_PREFIX: &str = "# lasting: ";
 
-/// Size of `autoboot.txt`, also in format 1. Because it never changes, a new choice overwrites one
-/// sector, completely or not at all.
+/// Size of `autoboot.txt`, the same as in format 1. The size is constant so that changing the
+/// choice is an atomic single-sector write.
 const AUTOBOOT_BYTES: usize = 77;
 
 /// Returns the Pi's `autoboot.txt` for a kernel without `tryboot` support. The trial slot is
@@ -154,8 +154,9 @@ pub fn write_autoboot(choice: BootChoice) -> String {
     autoboot("", choice.next().0, "", choice.slot)
 }
 
-/// `autoboot.txt` for a restart by `reboot "0 tryboot"`, which starts the other slot once. It must
-/// not stay: firmware that does not know `[tryboot]` uses the lines after it for every start.
+/// Returns the `autoboot.txt` for `reboot "0 tryboot"`, which boots the other slot once. This
+/// content must be temporary: firmware without `[tryboot]` support applies the lines in that
+/// section on every boot.
 pub fn write_tryboot(slot: Slot) -> String {
     let other = slot.other().partition();
     autoboot("tryboot_a_b=1\n", slot, &format!("[tryboot]\nboot_partition={other}\n"), slot)
@@ -169,10 +170,10 @@ fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
     text + &"\n".repeat(gap)
 }
 
-/// Returns the slot that `autoboot.txt` starts.
+/// Parses the boot choice from `autoboot.txt`.
 ///
 /// # Errors
-/// The text names no slot.
+/// The text does not name a slot.
 pub fn read_autoboot(text: &str) -> Result<BootChoice, BootError> {
     let mut section = "[all]";
     let (mut found, mut back) = (None, None);
@@ -191,12 +192,12 @@ pub fn read_autoboot(text: &str) -> Result<BootChoice, BootError> {
     Ok(BootChoice { slot, once: (slot != next).then_some(next) })
 }
 
-/// Returns the running slot, from the kernel's arguments.
+/// Returns the running slot, according to the kernel command line.
 pub fn running_slot(arguments: &str) -> Option<Slot> {
     argument(arguments, layout::SLOT_ARGUMENT)?.parse().ok()
 }
 
-/// Value of the last `name=value` among the kernel's arguments.
+/// Returns the value of the last `name=value` on the kernel command line.
 pub fn argument<'a>(arguments: &'a str, name: &str) -> Option<&'a str> {
     let values = arguments.split_ascii_whitespace().filter_map(|part| part.split_once('='));
     values.filter(|(key, _)| *key == name).map(|(_, value)| value).next_back()
@@ -242,7 +243,7 @@ mod tests {
                 (BootChoice::permanent(slot), BootChoice { slot, once: Some(slot.other()) });
             assert_eq!(read_autoboot(&write_autoboot(always)), Ok(always));
             assert_eq!(read_autoboot(&write_autoboot(once)), Ok(once));
-            // For the firmware, a slot to be tried is the slot to start.
+            // The firmware sees a trial slot as the regular boot slot.
             let firmware = |choice| write_autoboot(choice).split('#').next().map(String::from);
             assert_eq!(firmware(once), firmware(BootChoice::permanent(slot.other())));
             assert!(!write_autoboot(once).contains("tryboot"));
@@ -251,7 +252,7 @@ mod tests {
                 assert_eq!(text.len(), AUTOBOOT_BYTES);
             }
         }
-        // The file of nodes with format 1.
+        // The file as written by nodes that use format 1.
         let old = "[all]\ntryboot_a_b=1\nboot_partition=2\n[tryboot]\nboot_partition=3\n\
                    # lasting: b\n";
         let choice = BootChoice { slot: Slot::B, once: Some(Slot::A) };

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// All keys of the file.
+/// The top-level keys of the file.
 pub const KEYS: [&str; 10] = [
     "hostname",
     "cluster",
@@ -30,7 +30,7 @@ pub const KEYS: [&str; 10] = [
     "bramble",
 ];
 
-/// Port of bramble's API, unless the user sets another.
+/// Default port of bramble's API.
 const API_PORT: u16 = 8080;
 
 const WIFI: [&str; 3] = ["ssid", "password", "country"];
@@ -38,7 +38,7 @@ const NETWORK: [&str; 4] = ["interface", "address", "gateway", "dns"];
 const SSH: [&str; 1] = ["keys"];
 const TLS: [&str; 1] = ["ca"];
 
-/// Returns the keys in a section that [`KEYS`] names; `None`: the user chooses them.
+/// Returns the valid keys of a section in [`KEYS`], or `None` if its keys are user-defined.
 pub fn section_keys(key: &str) -> Option<&'static [&'static str]> {
     match key {
         "wifi" => Some(&WIFI),
@@ -50,7 +50,7 @@ pub fn section_keys(key: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// The settings of a node; defaults for those that were not given.
+/// A node's settings, with defaults for omitted values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeConfig {
     pub hostname: Option<String>,
@@ -74,8 +74,8 @@ pub enum Token {
     #[default]
     None,
     Given(String),
-    /// The token is invalid. The node waits, because if a typo made it bootstrap its own cluster it
-    /// could not join the intended one later.
+    /// The token is invalid, so the node waits. If a typo made the node bootstrap its own cluster,
+    /// it could not join the intended cluster later.
     Invalid,
 }
 
@@ -102,9 +102,9 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wifi {
     pub ssid: String,
-    /// None: an open network.
+    /// `None` for an open network.
     pub password: Option<String>,
-    /// Two letters; none: only channels that are allowed everywhere.
+    /// Two-letter country code. Without it, only channels that are allowed worldwide are used.
     pub country: Option<String>,
 }
 
@@ -112,7 +112,7 @@ pub struct Wifi {
 pub struct Network {
     /// The interface that gets the static address; all others use DHCP. Defaults to the first.
     pub interface: Option<String>,
-    /// Address and prefix length; none: from DHCP.
+    /// Static address and prefix length, or `None` for DHCP.
     pub address: Option<(Ipv4Addr, u8)>,
     pub gateway: Option<Ipv4Addr>,
     pub dns: Vec<IpAddr>,
@@ -137,7 +137,7 @@ impl fmt::Display for Setting {
     }
 }
 
-/// Writes a text in TOML's form.
+/// Formats a string as a quoted TOML string.
 pub fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -154,7 +154,7 @@ pub fn quoted(text: &str) -> String {
 /// A setting that was ignored, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWarning {
-    /// Counted from 1.
+    /// 1-based line number.
     pub line: usize,
     pub text: String,
 }
@@ -166,20 +166,21 @@ impl fmt::Display for ConfigWarning {
 }
 
 impl NodeConfig {
-    /// Reads the bytes of the file, in any text encoding of an editor. As [`NodeConfig::parse`].
+    /// Like [`NodeConfig::parse`], but takes raw bytes in any encoding that text editors commonly
+    /// use.
     pub fn read(bytes: &[u8]) -> (NodeConfig, Vec<ConfigWarning>) {
         let text = text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
         NodeConfig::parse(&text)
     }
 
-    /// Reads the file. Never fails: the second part lists what was ignored.
+    /// Parses the file. Never fails; ignored settings are returned as warnings.
     pub fn parse(text: &str) -> (NodeConfig, Vec<ConfigWarning>) {
         let given = text;
         let (text, complaints) = read::repair(text);
         let mut reader = Reader::new(&text, complaints);
         let mut config = NodeConfig::default();
         if given.lines().any(read::holds_token) {
-            // Until a valid token is found at the right place.
+            // Treat the token as invalid until a valid one is found under the correct key.
             config.token = Token::Invalid;
         }
         for (key, value) in reader.top() {
@@ -198,7 +199,7 @@ impl NodeConfig {
         address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT)
     }
 
-    /// Returns whether other machines may use the API without authentication.
+    /// Returns whether remote clients may use the API without authentication.
     pub fn has_open_api(&self) -> bool {
         self.bramble.get("open-api").is_some_and(|value| {
             matches!(value, Setting::Flag(true)) || *value == Setting::Text("true".into())
@@ -228,7 +229,7 @@ impl NodeConfig {
             "hostname" => self.hostname = reader.text(value, check::hostname),
             "cluster" => self.cluster = reader.text(value, check::cluster),
             "token" => {
-                // An empty token means that there is none: templates write it like this.
+                // Templates write an empty string to mean that there is no token.
                 self.token = match value.as_text() {
                     Some("") => Token::None,
                     _ => reader.text(value, check::token).map_or(Token::Invalid, Token::Given),
@@ -275,7 +276,7 @@ impl NodeConfig {
         }
     }
 
-    /// Reports settings that do not fit together.
+    /// Reports and drops inconsistent settings.
     fn check_consistency(&mut self, reader: &mut Reader<'_>) {
         if let (None, Some(gateway)) = (self.network.address, self.network.gateway) {
             reader.warn_at_key(

@@ -3,15 +3,15 @@
 use super::Slot;
 use serde::{Deserialize, Serialize};
 
-/// Longest line in either direction, in bytes.
+/// Maximum line length in either direction, in bytes.
 pub const LINE_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case")]
 pub enum Request {
-    /// Ask for the state of the slots.
+    /// Query the state of the slots.
     Slots,
-    /// Write an update file, which is on the data partition, into the spare slot.
+    /// Write an update file from the data partition to the spare slot.
     Stage {
         path: String,
     },
@@ -23,7 +23,7 @@ pub enum Request {
         #[serde(default)]
         drained: bool,
     },
-    /// Keep the running slot.
+    /// Make the running slot the default.
     Confirm,
     Reboot,
     Poweroff,
@@ -34,23 +34,23 @@ pub enum Request {
 pub enum Reply {
     Done,
     Slots(Slots),
-    /// The reason for a refusal; nothing was changed, except what the text says.
+    /// The request was rejected for this reason. Nothing was changed unless the message says so.
     Refused(String),
 }
 
-/// Both slots of a node.
+/// The state of a node's two slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slots {
     pub board: String,
     pub running: Slot,
-    /// The slot that is started by default.
+    /// The slot that boots by default.
     pub lasting: Slot,
     /// Version in the running slot.
     pub version: String,
-    /// Version in the other slot; none if it has no complete system.
+    /// Version in the other slot, or `None` if that slot has no complete system.
     #[serde(default)]
     pub spare_version: Option<String>,
-    /// Seconds until the node returns to the default slot, if the running one is being tried.
+    /// During a trial boot, the seconds until the node rolls back to the default slot.
     #[serde(default)]
     pub trial_seconds_left: Option<u64>,
     /// Whether an update is being written to the other slot.

@@ -1,13 +1,13 @@
-//! Layout of a node's disk: MBR, a partition for settings, two slots, data.
+//! The layout of a node's disk: an MBR, a configuration partition, two slots and a data partition.
 
 use super::Slot;
 
-/// Bytes of a sector, the unit of MBR and FAT.
+/// Sector size in bytes, as used by the MBR and FAT.
 pub const SECTOR_BYTES: u64 = 512;
-/// Partitions begin at multiples of this size: an SD card's erase block.
+/// Partition alignment, which matches an SD card's erase block.
 pub const ALIGN_BYTES: u64 = 4 << 20;
 
-/// Number of the partition that users see on a PC, counted from 1 as in Linux and GRUB.
+/// The partition that users see on a PC. Partition numbers are 1-based, as in Linux and GRUB.
 pub const CONFIG_PARTITION: u32 = 1;
 pub const SLOT_A_PARTITION: u32 = 2;
 pub const SLOT_B_PARTITION: u32 = 3;
@@ -24,9 +24,8 @@ pub const SLOT_BYTES: u64 = 128 << 20;
 /// Size of the data partition in an image, before the first boot grows it, in bytes.
 pub const DATA_BYTES: u64 = 32 << 20;
 
-/// Volume labels. A slot's file system may have the label of either slot, because an update does
-/// not know into which one it will be written. So slots are found by their number, never by their
-/// label.
+/// Volume labels. A slot may carry either slot label, because an update file can be written to
+/// either slot. Always find slots by partition number, never by label.
 pub const CONFIG_LABEL: &str = "BRAMBLE";
 pub const SLOT_A_LABEL: &str = "BRAMBLE-A";
 pub const SLOT_B_LABEL: &str = "BRAMBLE-B";
@@ -46,42 +45,43 @@ pub const INITRAMFS_FILE: &str = "initramfs";
 pub const ROOT_FILE: &str = "root.squashfs";
 pub const RELEASE_FILE: &str = "release.toml";
 
-/// Where a node mounts its partitions; the running slot is read-only.
+/// Mount points on a node. The running slot is mounted read-only.
 pub const BOOT_DIR: &str = "/boot";
 pub const SLOT_DIR: &str = "/run/slot";
 pub const DATA_DIR: &str = "/var/lib/bramble";
-/// Below the data directory: image archives for the first start, update files before they are
-/// written to a slot, and PID 1's own files.
+/// Subdirectories of the data directory, for image archives to load on first boot, update files
+/// waiting to be staged, and PID 1's state.
 pub const PRELOAD_DIR: &str = "preload";
 pub const UPDATE_DIR: &str = "os-update";
 pub const NODE_DIR: &str = "node";
 
-/// PID 1's socket, which only root may use.
+/// PID 1's root-only control socket.
 pub const SOCKET: &str = "/run/bramble-init.sock";
 
-/// Files in the initramfs: `bramble-init`, and the list of modules that it loads, with one path per
-/// line, each after its dependencies.
+/// Files in the initramfs: `bramble-init` and the list of modules that it loads. The list has one
+/// path per line, in dependency order.
 pub const INIT_FILE: &str = "init";
 pub const MODULES_FILE: &str = "etc/modules-load";
-/// A line of that file: modules after it are loaded only until the disk is found.
+/// Marker line in the module list. Modules after it are loaded only until the boot disk appears.
 pub const MODULES_UNTIL_DISK: &str = "# until the disk is there";
-/// Files in the root: the same program, the programs it starts, and the list of modules to load
-/// there, with one name per line.
+/// Files in the root file system: `bramble-init`, the executables that it starts, and the list of
+/// modules to load, with one name per line.
 pub const ROOT_INIT: &str = "/sbin/bramble-init";
 pub const BRAMBLE: &str = "/usr/bin/bramble";
 pub const BUSYBOX: &str = "/bin/busybox";
 pub const ROOT_MODULES_FILE: &str = "/etc/modules";
-/// The public CA roots in the root, and the bundle that programs read.
+/// The public CA roots shipped in the image, and the trust store path that TLS clients read.
 pub const CA_ROOTS: &str = "/usr/share/ca-certificates/roots.crt";
 pub const TRUST_STORE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Kernel argument with the running slot: `bramble.slot=a`.
 pub const SLOT_ARGUMENT: &str = "bramble.slot";
 
-/// Kernel argument that is set if the other slot should have been started but could not be read.
+/// Kernel argument that is set when the boot loader fell back to this slot because the selected
+/// slot was unreadable.
 pub const FALLBACK_ARGUMENT: &str = "bramble.fallback";
 
-/// Number of a slot's partition.
+/// Returns a slot's partition number.
 pub fn slot_partition(slot: Slot) -> u32 {
     match slot {
         Slot::A => SLOT_A_PARTITION,

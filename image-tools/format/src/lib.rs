@@ -16,7 +16,7 @@ pub use boot::Slot;
 pub use config::NodeConfig;
 pub use release::Release;
 
-/// Reads text in the encodings of different editors. The file is shared, because `bramble-init`
-/// must not depend on the whole crate that has it.
+/// Decodes text in the encodings that editors use. The source file is included by path, so that
+/// `bramble-init` does not depend on the whole core crate.
 #[path = "../../../core/src/text.rs"]
 pub mod text;

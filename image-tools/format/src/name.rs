@@ -18,7 +18,7 @@ fn is_universal_mac(address: [u8; 6]) -> bool {
     address != [0; 6] && address[0] & LOCAL_OR_GROUP == 0
 }
 
-/// Reads an address in the form of sysfs: `b8:27:eb:00:00:01`.
+/// Parses a MAC address in sysfs format, such as `b8:27:eb:00:00:01`.
 pub fn parse_mac(text: &str) -> Option<[u8; 6]> {
     let mut address = [0; 6];
     let mut parts = text.trim().split(':');

@@ -8,13 +8,13 @@ use thiserror::Error;
 #[error("release.toml: {0}")]
 pub struct ReleaseError(String);
 
-/// The content of a slot.
+/// Describes the system in a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub version: String,
-    /// `pi`, `arm64-uefi` or `x86`: a slot is written only to nodes of the same kind.
+    /// The board name, such as `pi` or `x86`. A slot is only written to nodes with the same board.
     pub board: String,
-    /// SHA-256 of each file in the slot, by name, in hexadecimal.
+    /// Hex SHA-256 digest of each file in the slot, keyed by file name.
     #[serde(default)]
     pub files: BTreeMap<String, String>,
 }
@@ -26,7 +26,7 @@ impl Release {
         toml::from_str(text).map_err(|error| ReleaseError(error.message().into()))
     }
 
-    /// Writes the text that [`Release::parse`] reads.
+    /// Serializes the release in the format that [`Release::parse`] accepts.
     pub fn render(&self) -> String {
         let quoted = |text: &str| format!("\"{}\"", text.escape_default());
         let mut text = format!("version = {}\n", quoted(&self.version));

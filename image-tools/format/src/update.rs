@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The header's size: the compressed data starts here, in bytes.
+/// Size of the header in bytes. The compressed data starts at this offset.
 pub const HEADER_BYTES: usize = 4096;
 const MAGIC: &str = "# bramble node update 2\n";
 
@@ -22,26 +22,26 @@ pub enum UpdateError {
     Large,
 }
 
-/// The information in the header.
+/// The header of an update file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub version: String,
     pub board: String,
-    /// Bytes after the header.
+    /// Size of the compressed data after the header, in bytes.
     pub length: u64,
     /// Size of the uncompressed data, in bytes.
     pub unpacked: u64,
-    /// Size of the whole file system, which must be that of the slot, in bytes.
+    /// Size of the whole file system, in bytes. It must match the slot size.
     pub filesystem: u64,
     /// SHA-256 of the uncompressed data, in hexadecimal.
     pub sha256: String,
 }
 
 impl Header {
-    /// Reads the first [`HEADER_BYTES`] of a file.
+    /// Parses the first [`HEADER_BYTES`] of a file.
     ///
     /// # Errors
-    /// This is not an update file, or has a format that this program does not know.
+    /// The file is not an update file, or its format is unsupported.
     pub fn parse(bytes: &[u8]) -> Result<Header, UpdateError> {
         let text = bytes.get(..HEADER_BYTES).ok_or(UpdateError::Magic)?;
         let text = text.strip_prefix(MAGIC.as_bytes()).ok_or(UpdateError::Magic)?;
@@ -57,10 +57,10 @@ impl Header {
         Ok(header)
     }
 
-    /// Writes the header that [`Header::parse`] reads.
+    /// Serializes the header in the format that [`Header::parse`] accepts.
     ///
     /// # Errors
-    /// The texts are too long.
+    /// The fields do not fit in the header.
     pub fn render(&self) -> Result<Vec<u8>, UpdateError> {
         let quoted = |text: &str| format!("\"{}\"", text.escape_default());
         let text = format!(

@@ -1,4 +1,4 @@
-//! Starts bramble: its settings file, its arguments and preloaded container images.
+//! Prepares bramble's config file and command line, and loads preloaded container images.
 
 use super::console::log;
 use super::fat;
@@ -17,12 +17,12 @@ use std::thread;
 
 /// Name prefix of the services that load images.
 pub const LOAD: &str = "load ";
-/// Directory below the data directory that exists once the node belongs to a cluster.
+/// Subdirectory of the data directory that exists once the node belongs to a cluster.
 const IDENTITY: &str = "identity";
 /// bramble's service name.
 pub const NAME: &str = "bramble";
-/// A copy of the bootstrap file for bramble, which removes it after use. So only PID 1 writes to
-/// the card.
+/// The copy of the bootstrap file that bramble reads and then deletes. Using a copy ensures that
+/// only PID 1 writes to the card.
 pub const FOUNDING_COPY: &str = "/run/founding.bramble";
 
 /// Reads the bramble binary into the page cache while drivers load, so that it starts faster.
@@ -36,7 +36,7 @@ pub fn read_ahead() {
         let _ = SigSet::all().thread_block();
         let _ = File::open(BRAMBLE).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
     };
-    // Without this thread, bramble only starts later.
+    // A failed spawn is harmless: bramble just starts more slowly.
     let _ = thread::Builder::new().stack_size(64 << 10).spawn(read);
 }
 
@@ -104,8 +104,8 @@ pub fn prepare(settings: &Settings, shown: bool) -> ServiceSpec {
     ServiceSpec { name: NAME.into(), command, logged: true, shown, once: false }
 }
 
-/// Provides the bootstrap file to bramble. A file on the card is provided until it has been used; a
-/// file on a read-only CD only while the node has no cluster.
+/// Copies the bootstrap file for bramble. A file on the card is offered until bramble has used it.
+/// A file on a read-only CD is offered only while the node has no cluster.
 fn provide_bootstrap_file(settings: &Settings) -> bool {
     let card = || fs::read(fat::path(FOUNDING_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();

@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Used if neither DHCP nor the router knows the time.
+/// Fallback for when neither a DHCP-provided NTP server nor the router responds.
 const POOL: &str = "pool.ntp.org";
 const NTP_PORT: u16 = 123;
 const DNS_PORT: u16 = 53;
@@ -21,7 +21,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
-/// Smaller clock offsets are not corrected, in seconds.
+/// Minimum clock offset to correct, in seconds.
 const STEP_MIN: f64 = 0.5;
 /// Seconds from the NTP epoch to the Unix epoch.
 const NTP_TO_UNIX: u64 = 2_208_988_800;
@@ -142,7 +142,7 @@ fn time(answer: &[u8], nonce: &[u8]) -> Option<f64> {
         u64::from(u32::from_be_bytes([answer[at], answer[at + 1], answer[at + 2], answer[at + 3]]))
     };
     let (mut seconds, fraction) = (word(40), word(44));
-    // The counter overflows in 2036; small values are taken for times after that.
+    // The NTP counter wraps in 2036, so treat small values as times after the wrap.
     if seconds < 1 << 31 {
         seconds += 1 << 32;
     }
@@ -197,7 +197,7 @@ fn addresses(answer: &[u8], question: &[u8]) -> Option<Vec<IpAddr>> {
     Some(found)
 }
 
-/// Returns the end of a name: after a zero, or after a pointer to the rest.
+/// Returns the offset after a DNS name, which ends with a zero byte or a compression pointer.
 fn after_name(message: &[u8], mut at: usize) -> Option<usize> {
     loop {
         match *message.get(at)? {

@@ -1,20 +1,20 @@
-//! Prints short messages of a node on its screen and serial port; there is no prompt.
+//! Prints status messages to the node's screen and serial port. The console has no prompt.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
 
-/// Consoles besides `/dev/console`, which is only the last one in the kernel's arguments: on a PC
-/// that is the serial port, but users look at the screen.
+/// The consoles other than `/dev/console`, which refers only to the last console on the kernel
+/// command line. On a PC that is the serial port, but users watch the screen.
 static OTHERS: OnceLock<Vec<File>> = OnceLock::new();
 
-/// Prints one line on all consoles. Never fails, also without a console.
+/// Prints one line to all consoles. Never fails, even without a console.
 pub fn log(text: &str) {
     log_raw(&format!("bramble: {text}"));
 }
 
-/// As [`log`], for text of other programs.
+/// Like [`log`], but without the prefix, for the output of other processes.
 pub fn log_raw(text: &str) {
     let line = format!("{text}\n");
     let _ = std::io::stderr().write_all(line.as_bytes());
@@ -23,7 +23,7 @@ pub fn log_raw(text: &str) {
     }
 }
 
-/// Makes the console this process's standard input, output and error.
+/// Redirects stdin, stdout and stderr to the console.
 pub fn open() {
     let open = |path: &str| OpenOptions::new().read(true).write(true).open(path);
     if let Ok(console) = open("/dev/console") {
@@ -36,7 +36,7 @@ pub fn open() {
     let _ = OTHERS.set(others.collect());
 }
 
-/// An error with its causes in one line.
+/// Formats an error and its causes on one line.
 pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

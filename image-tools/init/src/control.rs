@@ -16,7 +16,7 @@ use std::time::Duration;
 const CONNECTIONS_MAX: usize = 8;
 /// Timeout for reading the request line from a local client.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of requests that wait for the main loop.
+/// Maximum number of requests queued for the main loop.
 const WAITING_MAX: usize = CONNECTIONS_MAX;
 
 /// A request and the channel for its response.
@@ -25,7 +25,7 @@ pub struct PendingRequest {
     pub reply: Sender<Reply>,
 }
 
-/// Starts to listen. `wake` is written to when there is a request for the main loop.
+/// Starts listening. A byte is written to `wake` for each request queued for the main loop.
 ///
 /// # Errors
 /// The socket cannot be created.

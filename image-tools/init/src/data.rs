@@ -1,7 +1,7 @@
 //! Checks and mounts the data partition, and grows it to the end of the disk.
 //!
-//! Growing has three steps: the entry in the partition table, the kernel's copy of it, the file
-//! system. Each is done only if necessary, so after a power cut the next start continues.
+//! Growing updates the partition table entry, then the kernel's copy of that entry, then the file
+//! system. Each step is skipped if already done, so the next boot resumes after a power failure.
 
 use super::console::log;
 use super::disk::{Disk, Mbr};
@@ -17,9 +17,9 @@ use thiserror::Error;
 const E2FSCK: &str = "/sbin/e2fsck";
 /// Exit code of e2fsck(8): errors were left uncorrected.
 const UNCORRECTED: i32 = 4;
-/// The data partition ends at a multiple of this, in sectors.
+/// Alignment of the end of the data partition, in sectors.
 const END_ALIGN: u64 = 2048;
-/// Largest number of sectors in an MBR.
+/// Maximum number of sectors that an MBR can address.
 const MBR_SECTORS_MAX: u64 = u32::MAX as u64;
 
 #[derive(Debug, Error)]
@@ -31,11 +31,11 @@ pub enum DataError {
     Damaged { device: String, reason: String },
 }
 
-/// Mounts the data partition, after repairing it if necessary.
+/// Mounts the data partition, repairing it first if necessary.
 ///
 /// # Errors
-/// It can neither be mounted nor repaired. It is never formatted, because it may contain the only
-/// copy of a user's data.
+/// The partition cannot be mounted or repaired. It is never reformatted, because it may hold the
+/// only copy of a user's data.
 pub fn attach(disk: &Disk) -> Result<(), DataError> {
     let device = disk.partition(DATA_PARTITION);
     if has_errors(&device) {
@@ -61,7 +61,7 @@ fn try_mount(device: &Path) -> nix::Result<()> {
     mount(Some(device), DATA_DIR, Some("ext4"), flags, Some("errors=remount-ro"))
 }
 
-/// Repairs the file system, first only safe corrections, then all.
+/// Runs e2fsck, first with safe repairs only and then, if errors remain, with all repairs.
 fn check(device: &Path) {
     for how in ["-p", "-y"] {
         match Command::new(E2FSCK).arg(how).arg(device).status() {
@@ -115,7 +115,7 @@ fn has_errors(device: &Path) -> bool {
     Superblock::read(device).is_ok_and(|found| found.errors)
 }
 
-/// Returns the number of sectors that the data partition should have, if it has fewer.
+/// Returns the sector count to grow the data partition to, or `None` if it cannot grow.
 fn target(mbr: &Mbr, disk_sectors: u64) -> Option<u64> {
     let entry = mbr.entry(DATA_PARTITION);
     let end = disk_sectors.min(MBR_SECTORS_MAX) / END_ALIGN * END_ALIGN;
@@ -138,7 +138,7 @@ fn grow(disk: &Disk) -> io::Result<()> {
     }
     let found = Superblock::read(&device)?;
     let blocks = entry.count * SECTOR_BYTES / found.block_bytes;
-    // The last blocks may be too few for a block group; they stay unused.
+    // A remainder that is too small for a block group stays unused.
     if blocks.saturating_sub(found.blocks) * found.block_bytes > 32 << 20 {
         log(&format!("growing the data partition to {} MiB", entry.count >> 11));
         sys::resize_ext4(&File::open(DATA_DIR)?, blocks)?;

@@ -8,10 +8,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 const MBR_BYTES: usize = 512;
-/// The first of four entries of 16 bytes.
+/// Offset of the partition table, which has four 16-byte entries.
 const MBR_ENTRIES: usize = 446;
-/// Positions and lengths of the labels of FAT32 and ext4, from the start of the file system, in
-/// bytes.
+/// Offset and length of the FAT32 and ext4 volume labels, in bytes from the start of the file
+/// system.
 const FAT_LABEL: (u64, usize) = (71, 11);
 const EXT4_LABEL: (u64, usize) = (1024 + 0x78, 16);
 
@@ -32,7 +32,7 @@ impl Mbr {
         (sector[MBR_BYTES - 2..] == [0x55, 0xaa]).then_some(Mbr(sector))
     }
 
-    /// Returns the entry of a partition, counted from 1.
+    /// Returns a partition's entry. `number` is 1-based.
     pub fn entry(&self, number: u32) -> Entry {
         let entry = &self.0[MBR_ENTRIES + 16 * (number as usize - 1)..][..16];
         let word = |at: usize| {
@@ -41,7 +41,7 @@ impl Mbr {
         Entry { kind: entry[4], start: word(8), count: word(12) }
     }
 
-    /// Returns whether the partitions are the four of a node.
+    /// Returns whether the four partition types match a node's layout.
     fn is_ours(&self) -> bool {
         let kinds = [1, 2, 3, 4].map(|number| self.entry(number).kind);
         kinds == [TYPE_FAT32, TYPE_FAT32, TYPE_FAT32, TYPE_LINUX]
@@ -75,7 +75,7 @@ impl Disk {
         Path::new("/dev").join(&self.0)
     }
 
-    /// `vda4`, `mmcblk0p4`.
+    /// Returns a partition's device path, such as `/dev/vda4` or `/dev/mmcblk0p4`.
     pub fn partition(&self, number: u32) -> PathBuf {
         let between = if self.0.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
         Path::new("/dev").join(format!("{}{between}{number}", self.0))
@@ -93,7 +93,7 @@ impl Disk {
         Mbr::parse(sector).ok_or_else(|| io::Error::other("no partition table"))
     }
 
-    /// Writes the partition table: one sector, which a disk writes completely or not at all.
+    /// Writes the partition table. The write is atomic, because it covers a single sector.
     pub fn write_mbr(&self, mbr: &Mbr) -> io::Result<()> {
         let mut disk = OpenOptions::new().write(true).open(self.path())?;
         disk.write_all(mbr.bytes())?;
@@ -137,7 +137,7 @@ pub fn disks() -> Vec<String> {
     found.into_iter().map(|(_, name)| name).collect()
 }
 
-/// Returns the node's disk, if it has been found already.
+/// Returns the node's disk, or `None` if it has not appeared yet.
 pub fn find() -> Option<Disk> {
     let ours = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
     disks().into_iter().map(Disk).find(ours)

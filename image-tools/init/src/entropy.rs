@@ -22,8 +22,8 @@ const FILE: &str = "seed";
 /// The kernel needs less than a second to collect jitter entropy.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// Gives the stored seed to the kernel, makes the kernel collect more, and stores a seed for the
-/// next start. Nothing waits for this.
+/// Feeds the saved seed to the kernel, triggers entropy collection and saves a seed for the next
+/// boot. Runs in the background and does not block the boot.
 pub fn gather() {
     let run = || {
         // Signals must go to PID 1's main loop.
@@ -51,8 +51,8 @@ pub fn gather() {
     }
 }
 
-/// Stores a seed for the next start: with `wait`, as soon as there are random numbers; otherwise
-/// only if there are some now.
+/// Saves a seed for the next boot. With `wait`, blocks until the kernel has entropy. Otherwise,
+/// saves a seed only if entropy is available now.
 pub fn save_seed(wait: bool) {
     let path = state_dir().join(FILE);
     let kept = sys::random(wait).and_then(|seed| {
@@ -64,8 +64,8 @@ pub fn save_seed(wait: bool) {
     }
 }
 
-/// Reads a seed and removes it. If it cannot be removed, it is not used, because it might be used
-/// again.
+/// Reads and deletes the saved seed. A seed that cannot be deleted is discarded, because it could
+/// be reused.
 fn take(path: &Path) -> Option<Seed> {
     let seed = fs::read(path).ok()?;
     let removed = fs::remove_file(path)

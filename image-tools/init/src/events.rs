@@ -5,11 +5,10 @@ use nix::sys::socket::{MsgFlags, recv, setsockopt, sockopt::RcvBufForce};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-/// The group with the kernel's own messages; udev repeats them in another one.
+/// The multicast group for kernel uevents. udev rebroadcasts them on a different group.
 const KERNEL_GROUP: u32 = 1;
 const MESSAGE_BYTES_MAX: usize = 8192;
-/// Maximum number of bytes of waiting messages while the drivers for all devices are loaded at the
-/// start.
+/// Receive buffer size in bytes. Events queue up while all device drivers load at boot.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// A device was added or removed.
@@ -17,9 +16,10 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 pub struct Event {
     pub added: bool,
     pub subsystem: String,
-    /// The name by which its driver is found.
+    /// The alias that identifies the device's driver.
     pub modalias: Option<String>,
-    /// Set if messages were lost, instead of the other fields: then all devices have to be checked.
+    /// Whether events were lost. If so, the other fields are unset and all devices must be
+    /// rescanned.
     pub missed: bool,
 }
 
@@ -34,7 +34,7 @@ impl Events {
         Ok(Events(socket))
     }
 
-    /// Returns the next message, or none if no message is waiting.
+    /// Returns the next event, or `None` if the queue is empty.
     pub fn next(&self) -> Option<Event> {
         let mut message = [0; MESSAGE_BYTES_MAX];
         loop {

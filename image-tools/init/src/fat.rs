@@ -1,8 +1,8 @@
 //! Writes to the configuration partition.
 //!
-//! FAT has no journal, cards allow a limited number of writes, and power may be cut at any time. So
-//! the partition is writable only during a write. A small file whose size stays the same is
-//! overwritten in one sector; any other file is written under another name and renamed.
+//! FAT has no journal, SD cards wear out, and power can fail at any time, so the partition is
+//! mounted read-write only during a write. A small file whose size is unchanged is overwritten with
+//! a single sector write. Any other file is written under a temporary name and renamed.
 
 use bramble_image_format::layout::{BOOT_DIR, SECTOR_BYTES};
 use nix::mount::{MsFlags, mount};
@@ -11,10 +11,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Only one writer at a time: the first to finish would make the partition read-only for the other.
+/// Serializes writers. Otherwise the first to finish would remount the partition read-only under
+/// the others.
 static WRITER: Mutex<()> = Mutex::new(());
 
-/// The configuration partition, writable until this is dropped.
+/// A guard that keeps the configuration partition writable until it is dropped.
 struct Writable<'a> {
     _writer: MutexGuard<'a, ()>,
 }
@@ -29,7 +30,7 @@ impl Writable<'_> {
 
 impl Drop for Writable<'_> {
     fn drop(&mut self) {
-        // If this fails, the partition only stays writable.
+        // A failure is tolerable, because the partition just stays writable.
         let _ = remount(MsFlags::MS_RDONLY);
     }
 }
@@ -45,10 +46,10 @@ pub fn path(name: &str) -> PathBuf {
     Path::new(BOOT_DIR).join(name)
 }
 
-/// Writes `bytes` to a file on the configuration partition: completely, or not at all.
+/// Atomically writes a file on the configuration partition.
 ///
 /// # Errors
-/// The partition is not mounted, full, or cannot be written; the file is unchanged.
+/// The partition is unmounted, full or unwritable. The file is left unchanged.
 pub fn write(name: &str, bytes: &[u8]) -> io::Result<()> {
     let path = path(name);
     if fs::read(&path).is_ok_and(|there| there == bytes) {
@@ -91,8 +92,8 @@ fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
     super::sys::sync_file_system(&dir)
 }
 
-/// How many bytes to overwrite if that changes only one sector: a disk writes a sector completely
-/// or not at all.
+/// Returns the number of bytes to overwrite if the change is confined to the first sector. Disks
+/// write a single sector atomically.
 fn one_sector(there: &[u8], bytes: &[u8]) -> Option<usize> {
     let length = bytes.len().min(SECTOR_BYTES as usize);
     (there.len() == bytes.len() && there[length..] == bytes[length..]).then_some(length)

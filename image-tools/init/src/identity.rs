@@ -13,27 +13,27 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "machine";
 const NAME_FILE: &str = "name";
-/// Files with serial numbers of the board, the best one first.
+/// Files that hold the board's serial numbers, in order of preference.
 const SERIALS: [&str; 3] = [
     "/sys/firmware/devicetree/base/serial-number",
     "/sys/class/dmi/id/product_uuid",
     "/sys/class/dmi/id/board_serial",
 ];
 
-/// PID 1's own directory on the data partition.
+/// Returns PID 1's state directory on the data partition.
 pub fn state_dir() -> PathBuf {
     Path::new(DATA_DIR).join(NODE_DIR)
 }
 
-/// The node's machine id: 32 random hexadecimal digits, stored on the data partition. `moved`: the
-/// card was in another machine before.
+/// The node's machine ID: 32 random hex digits, stored on the data partition. `moved` is set if the
+/// card was previously in another host.
 pub struct MachineId {
     pub id: String,
     pub moved: bool,
 }
 
 impl MachineId {
-    /// Reads the id, or creates one. Without a data partition it lasts only until the next boot.
+    /// Loads or creates the ID. Without a data partition, the ID does not survive a reboot.
     pub fn load_or_create() -> MachineId {
         let path = state_dir().join(FILE);
         let hardware = hardware_digest();
@@ -56,7 +56,7 @@ impl MachineId {
     }
 }
 
-/// Returns the id, and the digest of the hardware on which it was created.
+/// Parses the ID and the digest of the hardware that it was created on.
 fn parse(text: &str) -> Option<(&str, &str)> {
     let (id, hardware) = text.trim_end().split_once(' ')?;
     let good = |text: &str| text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
@@ -87,7 +87,7 @@ fn is_real_serial(serial: &[u8]) -> bool {
     digits.clone().any(|digit| *digit != b'0') && digits.count() >= 4
 }
 
-/// Network cards, built in or plugged in: the path of each device, and its address.
+/// Returns the device path and MAC address of each physical network interface.
 fn network_interfaces() -> Vec<(String, [u8; 6])> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return Vec::new() };
     let card = |path: PathBuf| {
@@ -100,13 +100,13 @@ fn network_interfaces() -> Vec<(String, [u8; 6])> {
     found
 }
 
-/// Returns the default name of a node: stored, because network interfaces may change.
+/// Returns the node's default hostname. It is persisted, because network interfaces may change.
 pub fn hostname(machine: &MachineId) -> String {
     let path = state_dir().join(NAME_FILE);
     let kept = fs::read_to_string(&path).ok().filter(|name| !machine.moved && !name.is_empty());
     kept.unwrap_or_else(|| {
         let name = name(&machine.id);
-        // Without a data partition, the name is computed again at each start.
+        // Without a data partition, the hostname is recomputed on every boot.
         let _ = write_durably(&path, name.as_bytes());
         name
     })
@@ -120,8 +120,7 @@ fn name(id: &str) -> String {
 
 fn random_id() -> String {
     let mut bytes = [0; 16];
-    // Does not block: at boot the kernel may not have enough random data yet, and the id is not
-    // secret.
+    // /dev/urandom does not block. The kernel may lack entropy at boot, but the ID is not a secret.
     let random = fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
     if let Err(error) = random {
         log(&format!("/dev/urandom: {error}"));
@@ -133,8 +132,8 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Writes a file on the data partition so that after a power cut either the old or the new one
-/// exists.
+/// Atomically replaces a file on the data partition, so that a power failure leaves either the old
+/// or the new content.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::io::Write;
     let beside = path.with_extension("new");

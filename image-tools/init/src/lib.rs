@@ -34,9 +34,9 @@ mod watchdog;
 use console::log;
 use std::time::Duration;
 
-/// The directories with programs.
+/// The search path for executables.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
-/// Time to read an error on the console before the kernel reboots.
+/// Delay before rebooting, so that the user can read the error on the console.
 const READ_TIME: Duration = Duration::from_secs(5);
 
 /// Runs the mode that the arguments select and returns an exit code. If PID 1 exits, the kernel

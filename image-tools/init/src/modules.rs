@@ -1,5 +1,6 @@
-//! Loads kernel modules: by path from the list in the initramfs, and in the root by name or by a
-//! device's alias, from `modules.dep`, `modules.alias` and `modules.softdep`.
+//! Loads kernel modules. In the initramfs they are loaded by path from a list. In the root file
+//! system they are loaded by name or device alias, using `modules.dep`, `modules.alias` and
+//! `modules.softdep`.
 
 use super::console::log;
 use super::sys;
@@ -9,8 +10,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Levels of devices behind other devices that are searched at the start; deeper ones are reported
-/// by the kernel when they appear.
+/// Maximum depth of nested devices to scan at boot. Deeper devices are handled through uevents when
+/// they appear.
 const DEPTH_MAX: usize = 4;
 
 /// Loads the listed modules in order. Those after the marker line are loaded only until `there`
@@ -44,23 +45,22 @@ fn log_load_error(path: &str, error: &io::Error) {
     }
 }
 
-/// The modules of the running kernel, from depmod's lists.
+/// The running kernel's modules, read from depmod's index files.
 #[derive(Default)]
 pub struct Modules {
     dir: PathBuf,
-    /// File and dependencies by name.
+    /// Each module's file and dependencies, keyed by name.
     files: HashMap<String, (String, Vec<String>)>,
     aliases: Vec<(String, String)>,
-    /// Names or aliases of modules that must be loaded before, although they are not real
-    /// dependencies.
+    /// Soft dependencies: the names or aliases to load before each module.
     before: HashMap<String, Vec<String>>,
     loaded: HashSet<String>,
-    /// Names and aliases that were looked up already.
+    /// Names and aliases that have already been looked up.
     requested: HashSet<String>,
 }
 
 impl Modules {
-    /// Reads the lists of the running kernel; without them, no modules are loaded.
+    /// Reads the running kernel's module index. If the index is missing, no modules are loaded.
     pub fn open() -> Self {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let dir = Path::new("/lib/modules").join(release.trim());
@@ -93,8 +93,8 @@ impl Modules {
         modules
     }
 
-    /// Loads a module and its dependencies, by name or alias. Unknown ones are built into the
-    /// kernel or missing.
+    /// Loads a module and its dependencies, by name or alias. Unknown names are ignored, because
+    /// they are either built in or unavailable.
     pub fn load(&mut self, wanted: &str) {
         if !self.requested.insert(wanted.into()) {
             return;
@@ -110,7 +110,7 @@ impl Modules {
         }
     }
 
-    /// Loads the modules of a list of names.
+    /// Loads the modules named in the file at `list`.
     pub fn load_names(&mut self, list: &str) {
         let text = fs::read_to_string(list).unwrap_or_default();
         let names = text.lines().map(str::trim);
@@ -128,7 +128,8 @@ impl Modules {
         fits.map(|(_, name)| name.clone()).collect()
     }
 
-    /// Appends the files of a module that were not added before, each after its dependencies.
+    /// Appends the files of a module and its dependencies in load order, skipping modules that were
+    /// already added.
     fn order(&mut self, name: &str, files: &mut Vec<String>) {
         if !self.loaded.insert(name.to_string()) {
             return;
@@ -145,8 +146,8 @@ impl Modules {
         files.push(file);
     }
 
-    /// Loads the drivers of all present devices, and of those that appear behind them: for example,
-    /// a disk controller finds a CD drive, which has its own driver.
+    /// Loads the drivers for all attached devices and for the devices that those drivers discover.
+    /// For example, a disk controller may reveal a CD drive that needs its own driver.
     pub fn coldplug(&mut self) {
         for _ in 0..DEPTH_MAX {
             let mut names = device_aliases();
@@ -161,8 +162,8 @@ impl Modules {
     }
 }
 
-/// Returns the aliases of all devices' drivers. Most devices are on a bus, and only these few
-/// classes have aliases besides. Searching all of `/sys/devices` takes ten times as long.
+/// Returns the modalias of every device. Scans only the buses and the few other classes that have
+/// aliases, because walking all of `/sys/devices` takes ten times as long.
 fn device_aliases() -> HashSet<String> {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let buses = entries(Path::new("/sys/bus")).map(|bus| bus.path().join("devices"));
@@ -187,7 +188,7 @@ fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// Matches a shell pattern (`*`, `?`, `[...]`), the form of aliases.
+/// Matches a shell glob (`*`, `?`, `[...]`), which is the syntax of module aliases.
 fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
@@ -208,7 +209,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     pattern[p..].iter().all(|byte| *byte == b'*')
 }
 
-/// Returns the position in the pattern after one matching byte.
+/// Matches one byte and returns the next position in the pattern.
 fn match_byte(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     match pattern.get(at)? {
         b'?' => Some(at + 1),

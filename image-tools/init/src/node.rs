@@ -40,7 +40,7 @@ const POLL_INTERVAL_JOINING: Duration = Duration::from_secs(2);
 const POLL_INTERVAL_JOINED: Duration = Duration::from_secs(30);
 /// Consecutive exits after which bramble is reported as crash-looping.
 const CRASH_LOOP_EXITS: u32 = 2;
-/// Attempts to load an image. Uploads may fail while a cluster is forming.
+/// Maximum attempts to load an image. Uploads can fail while a cluster is forming.
 const LOADS_MAX: u32 = 4;
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 const NO_LEADER: &str = "running, but cannot reach a cluster leader";
@@ -56,7 +56,7 @@ pub fn run(disk: &str, slot: &str) -> i32 {
     1
 }
 
-/// Returns the action for a signal, as busybox's `reboot`, `poweroff` and `halt` send it.
+/// Maps the signals that busybox's `reboot`, `poweroff` and `halt` send to a shutdown mode.
 fn shutdown_for_signal(signal: Signal) -> Option<ShutdownMode> {
     match signal {
         // SIGINT comes from Ctrl-Alt-Del.
@@ -91,13 +91,13 @@ struct Node {
     watchdog: Watchdog,
     reporter: StatusReporter,
     cluster_poll: ClusterPoll,
-    /// Whether bramble may run: there is a data partition, and the token is not invalid.
+    /// Whether bramble may run, which requires a data partition and no invalid token.
     runs: bool,
-    /// The slot that this node has to confirm itself.
+    /// The slot that this node must confirm without help from an update client.
     self_confirm_slot: Option<Slot>,
     /// The archive that is being loaded.
     loading: Option<PathBuf>,
-    /// How often loading the next archive has failed.
+    /// Number of failed attempts to load the current archive.
     failed_loads: u32,
     staging: Arc<AtomicBool>,
     signals: SignalFd,
@@ -141,7 +141,7 @@ impl Node {
         if let Some(events) = &self.events {
             fds.push(PollFd::new(events.as_fd(), PollFlags::POLLIN));
         }
-        // Rounded up, so that the time has come when poll returns.
+        // Round up, so that the deadline has passed when poll returns.
         let pause = u16::try_from(pause.as_millis() + 1).unwrap_or(u16::MAX);
         match poll(&mut fds, PollTimeout::from(pause)) {
             Ok(_) | Err(nix::Error::EINTR) => {}
@@ -213,7 +213,7 @@ impl Node {
             return;
         };
         let agent = cluster.connected_agent_id().map(String::from);
-        // A master without apps has no agent; it loads its images for all nodes.
+        // A dedicated master has no agent, so it loads its images for all nodes.
         let settled = match self.config.role {
             Role::Master => cluster.leader.is_some(),
             _ => agent.is_some(),
@@ -221,7 +221,8 @@ impl Node {
         self.cluster_poll.next_poll =
             Instant::now() + if settled { POLL_INTERVAL_JOINED } else { POLL_INTERVAL_JOINING };
         bramble::remove_used_bootstrap_file();
-        // Modules that no device needs; loading them earlier would have delayed bramble.
+        // Load the modules that no device triggers. Loading them earlier would delay bramble's
+        // startup.
         self.modules.load_names(ROOT_MODULES_FILE);
         if settled {
             self.complete_self_update(agent.as_deref());
@@ -241,13 +242,13 @@ impl Node {
         let Some(agent) = agent.filter(|_| !self_update::stays_drained()) else {
             return self.clear_self_update();
         };
-        // Each iteration restarts the service until it succeeds.
+        // The service is restarted on each poll until it succeeds.
         if self.services.pid(self_update::UNDRAIN_SERVICE).is_none() {
             self.services.add(self_update::undrain_service(agent));
         }
     }
 
-    /// Loads the next image that was flashed with the node.
+    /// Starts loading the next preloaded container image.
     fn load_next(&mut self, agent: Option<&str>) {
         if self.loading.is_none()
             && let Some((path, spec)) = bramble::preload(agent)
@@ -275,7 +276,7 @@ impl Node {
 
     fn loaded(&mut self, name: &str, good: bool) {
         let Some(path) = self.loading.take() else { return };
-        // Load the next archive, or try this one again after a pause.
+        // Load the next archive immediately, or retry the failed archive after a delay.
         self.cluster_poll.next_poll =
             Instant::now() + if good { Duration::ZERO } else { LOAD_RETRY_DELAY };
         self.failed_loads = if good { 0 } else { self.failed_loads + 1 };

@@ -13,7 +13,7 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Time for bramble to write its data, and to hand over leadership.
+/// Grace period for bramble to flush its data and transfer leadership.
 const BRAMBLE_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Executors give their containers ten seconds to exit.
 const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ pub fn shut_down(how: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdo
         let _ = kill(bramble, Signal::SIGTERM);
         wait(BRAMBLE_STOP_TIMEOUT, watchdog, || alive(bramble));
     }
-    // Executors stop their containers when PID 1 sends this signal, and ignore it from other
+    // Executors stop their containers on SIGTERM from PID 1, and ignore SIGTERM from other
     // processes.
     let executors = processes(is_executor);
     for executor in &executors {
@@ -52,7 +52,8 @@ pub fn shut_down(how: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdo
     }
     let error = sys::reboot(how);
     log(&format!("reboot system call failed: {error}"));
-    // If power-off fails, reboot. If that fails too, the panic after PID 1 exits reboots.
+    // If power-off fails, try to reboot. If that also fails, exiting PID 1 causes a kernel panic,
+    // which reboots the host.
     let _ = sys::reboot(ShutdownMode::Reboot);
     std::process::exit(1)
 }
@@ -97,7 +98,7 @@ fn alive(pid: Pid) -> bool {
     kill(pid, None).is_ok()
 }
 
-/// Returns all processes except this one whose command line `fits`.
+/// Returns all processes other than PID 1 whose command line matches `fits`.
 fn processes(fits: fn(&[u8]) -> bool) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());

@@ -14,8 +14,8 @@ const FILE: &str = "alone";
 /// have written `FILE`.
 const DRAINED_FILE: &str = "alone-drained";
 
-/// Records across the reboot that this node must confirm `slot` itself, and whether the user had
-/// `drained` it.
+/// Persists, across the reboot, that this node must confirm `slot` itself and whether the user had
+/// drained the node.
 pub fn record(slot: Slot, drained: bool) {
     let write = |name, text: &str| write_durably(&state_dir().join(name), text.as_bytes());
     let noted = fs::create_dir_all(state_dir())
@@ -33,12 +33,12 @@ fn remove(name: &str) -> io::Result<()> {
     }
 }
 
-/// Returns the slot to be confirmed, even if another one runs now.
+/// Returns the slot that awaits confirmation, even if a different slot is running.
 pub fn pending_slot() -> Option<Slot> {
     fs::read_to_string(state_dir().join(FILE)).ok()?.trim().parse().ok()
 }
 
-/// Returns whether the node is to stay drained.
+/// Returns whether the node should stay drained after the update.
 pub fn stays_drained() -> bool {
     state_dir().join(DRAINED_FILE).exists()
 }

@@ -19,7 +19,7 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 const HEALTHY: Duration = Duration::from_secs(60);
 /// Log size at which the file is rotated, in bytes.
 const LOG_BYTES_MAX: u64 = 512 << 10;
-/// Last lines of output that are kept for messages.
+/// Number of recent output lines retained for error messages.
 const LAST_LINES: usize = 5;
 /// Longer lines are split at this length, in bytes.
 const LINE_BYTES_MAX: usize = 2000;
@@ -30,26 +30,26 @@ pub const LOG_DIR: &str = "/run/log";
 pub struct ServiceSpec {
     pub name: String,
     pub command: Vec<String>,
-    /// Keep the output in a log, and show warnings on the console.
+    /// Write the output to a log file and print warnings to the console.
     pub logged: bool,
-    /// Show the whole output on the console.
+    /// Print all output to the console.
     pub shown: bool,
     /// Do not restart the service when it exits.
     pub once: bool,
 }
 
 impl ServiceSpec {
-    /// A program whose output is not needed.
+    /// Defines a service whose output is discarded.
     pub fn background(name: &str, command: Vec<String>) -> ServiceSpec {
         ServiceSpec { name: name.into(), command, logged: false, shown: false, once: false }
     }
 }
 
-/// The last output of a program.
+/// A service's most recent output.
 #[derive(Default)]
 struct RecentOutput {
     lines: VecDeque<String>,
-    /// The last warning, without its time and module.
+    /// The most recent warning, without its timestamp and module.
     warning: Option<String>,
 }
 
@@ -66,7 +66,7 @@ struct Service {
     output: SharedOutput,
 }
 
-/// The programs, by name.
+/// The set of supervised services.
 #[derive(Default)]
 pub struct Services(Vec<Service>);
 
@@ -79,7 +79,7 @@ impl Services {
         self.0.push(service);
     }
 
-    /// Stops a program and removes it.
+    /// Stops and removes a service.
     pub fn remove(&mut self, name: &str) {
         if let Some(at) = self.0.iter().position(|service| service.spec.name == name)
             && let Some(pid) = self.0.remove(at).pid
@@ -99,7 +99,7 @@ impl Services {
         Some((service.exits, said.lines.iter().cloned().collect()))
     }
 
-    /// Returns the last warning of a program.
+    /// Returns a service's most recent warning.
     pub fn warning(&self, name: &str) -> Option<String> {
         let said = &self.find(name)?.output;
         said.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
@@ -109,7 +109,7 @@ impl Services {
         self.0.iter().find(|service| service.spec.name == name)
     }
 
-    /// Starts the services that are due, and returns when the next one is due.
+    /// Starts the services that are due and returns the next scheduled start time.
     pub fn start_due(&mut self) -> Option<Instant> {
         let now = Instant::now();
         for service in self.0.iter_mut().filter(|service| service.pid.is_none()) {
@@ -148,7 +148,7 @@ impl Services {
 impl Service {
     fn start(&mut self, now: Instant) {
         self.started = now;
-        // The old warning was from the previous process.
+        // Clear the previous process's warning.
         self.output.lock().unwrap_or_else(PoisonError::into_inner).warning = None;
         match spawn(&self.spec, &self.output) {
             Ok(pid) => self.pid = Some(pid),
@@ -164,10 +164,11 @@ impl Service {
 fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
     let mut command = Command::new(&spec.command[0]);
     command.args(&spec.command[1..]).stdin(Stdio::null()).env("PATH", super::PATH);
-    // In a process group of its own, so that keys on the console do not send it signals.
+    // Use a separate process group, so that console keystrokes cannot signal the service.
     command.process_group(0);
-    // The signals for PID 1's loop are blocked here, and would stay blocked in all descendants.
-    // SAFETY: between fork and execve only sigprocmask is called, which is allowed there.
+    // Unblock the signals that PID 1's main loop blocks, because all descendants would inherit the
+    // mask.
+    // SAFETY: the closure only calls sigprocmask, which is safe between fork and execve.
     #[allow(unsafe_code)]
     unsafe {
         command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?));
@@ -186,7 +187,7 @@ fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
     std::thread::Builder::new()
         .stack_size(64 << 10)
         .spawn(move || follow(reader, log, &said, shown))?;
-    // PID 1 reaps all children, so this one need not be waited for.
+    // The main loop reaps all children, so there is no need to wait for this child.
     Ok(Pid::from_raw(child.id() as i32))
 }
 
@@ -212,19 +213,19 @@ fn follow(reader: io::PipeReader, mut log: Log, said: &SharedOutput, shown: bool
     }
 }
 
-/// Returns the warning in a line, if it is one: `TIME  WARN PLACE: TEXT`.
+/// Extracts the text from a log line of the form `TIME  WARN MODULE: TEXT`.
 fn warning(line: &str) -> Option<String> {
     let (_, placed) = line.split_once(" WARN ")?;
     Some(placed.split_once(": ").map_or(placed, |(_, text)| text).to_string())
 }
 
-/// Reads a line, or a part of a long one.
+/// Reads one line, or the next chunk of an overlong line.
 fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
     line.clear();
     io::Read::take(reader, LINE_BYTES_MAX as u64).read_until(b'\n', line)
 }
 
-/// A line without its line end and without terminal colours.
+/// Strips ANSI escape sequences and the line ending.
 fn strip_ansi(line: &str) -> String {
     let mut text = String::with_capacity(line.len());
     let mut chars = line.trim_end().chars();
@@ -239,7 +240,7 @@ fn strip_ansi(line: &str) -> String {
     text
 }
 
-/// A log file in memory, and its previous one.
+/// A log file on tmpfs, rotated with one backup.
 struct Log {
     path: PathBuf,
     file: File,

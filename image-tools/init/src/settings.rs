@@ -16,9 +16,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const CD: &str = "/dev/sr0";
-/// Largest content of a CD with settings, in bytes.
+/// Maximum number of bytes to read from the settings CD.
 const CD_BYTES_MAX: u64 = 1 << 20;
-/// How long a machine without any settings waits for its CD drive.
+/// How long a VM with no settings on its disk waits for its CD drive.
 const CD_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BLOCK: usize = 512;
@@ -27,13 +27,13 @@ const BLOCK: usize = 512;
 pub struct Settings {
     pub config: NodeConfig,
     pub ignored_settings: Vec<ConfigWarning>,
-    /// The bootstrap file from a CD; one on the card stays there.
+    /// The bootstrap file from the CD. A bootstrap file on the card is not loaded here.
     pub founding: Option<Vec<u8>>,
 }
 
 impl Settings {
-    /// Reads the CD's settings if there is a CD, else those on the card. Drivers must be loaded
-    /// already.
+    /// Reads the settings from the CD if there is one, otherwise from the card. The drivers must
+    /// already be loaded.
     pub fn read() -> Settings {
         let card = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(&card);
@@ -54,7 +54,7 @@ fn is_virtual() -> bool {
     cpu.lines().any(|line| line.starts_with("flags") && line.contains(" hypervisor"))
 }
 
-/// Returns the start of a CD, if there is one in the drive.
+/// Reads the CD, or returns `None` if the drive holds no settings CD.
 fn read_cd(wait: bool) -> Option<Vec<u8>> {
     let start = Instant::now();
     while wait && !Path::new(CD).exists() && start.elapsed() < CD_WAIT {
@@ -65,7 +65,7 @@ fn read_cd(wait: bool) -> Option<Vec<u8>> {
     file_in(&bytes, CONFIG_FILE).is_some().then_some(bytes)
 }
 
-/// Returns the content of a file in a tar archive, by its name.
+/// Returns the content of the named file in a tar archive.
 fn file_in<'a>(tar: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
     let mut at = 0;
     loop {

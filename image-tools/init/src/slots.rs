@@ -26,7 +26,7 @@ pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Exists only with vendor Pi kernels, which support the firmware's `tryboot`. With other kernels,
 /// the node does not roll back if the new system hangs before PID 1 runs.
 const TRYBOOT_KERNEL: &str = "/dev/vcio";
-/// Where the spare slot is mounted to be read.
+/// Temporary mount point for reading the spare slot.
 const SPARE_DIR: &str = "/run/spare";
 
 #[derive(Debug, Error)]
@@ -43,20 +43,20 @@ pub enum SlotError {
     Choice(#[from] BootError),
 }
 
-/// The boot loader of this board, which chooses the slot.
+/// The boot loader that selects the slot on this board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Loader {
     Grub,
     Pi,
 }
 
-/// The state of the slots since this boot.
+/// The state of the slots during the current boot.
 pub struct Slots {
     disk: Disk,
     running: Slot,
     loader: Loader,
     release: Option<Release>,
-    /// When this slot is rolled back, if it is on trial.
+    /// The rollback deadline, if the running slot is on trial.
     deadline: Option<Instant>,
 }
 
@@ -109,13 +109,12 @@ impl Slots {
         self.deadline.map(|deadline| left(deadline).as_secs())
     }
 
-    /// Returns whether the trial of the running slot has lasted too long.
+    /// Returns whether the running slot's trial deadline has passed.
     pub fn trial_expired(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    /// Returns the slot that is started by default. If the boot loader's file is missing, that is
-    /// A.
+    /// Returns the default boot slot, or slot A if the boot loader's file is missing.
     pub fn default_slot(&self) -> Slot {
         self.choice().map_or(Slot::A, |choice| choice.slot)
     }
@@ -213,8 +212,8 @@ impl Slots {
         release
     }
 
-    /// Returns the state of the slots. `busy`: the spare slot is being written, and must not be
-    /// mounted, which would discard data that is not on the disk yet.
+    /// Returns the state of the slots. `busy` means that the spare slot is being written. It is not
+    /// mounted in that case, because mounting would discard unflushed data.
     pub fn status(&self, busy: bool) -> control::Slots {
         let spare = if busy { None } else { self.spare_release() };
         control::Slots {
@@ -234,7 +233,7 @@ fn is_fallback() -> bool {
     argument(&arguments, FALLBACK_ARGUMENT).is_some()
 }
 
-/// A slot's release; `None` if one of its files is missing.
+/// Reads a slot's release. Returns `None` if any of the slot's files is missing.
 fn read_release(dir: &Path) -> Option<Release> {
     let text = fs::read_to_string(dir.join(RELEASE_FILE)).ok()?;
     match Release::parse(&text) {

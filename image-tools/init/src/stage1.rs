@@ -1,4 +1,5 @@
-//! Runs in the initramfs, until the root of the running slot is mounted.
+//! The initramfs stage of the boot, which mounts the running slot's root file system and switches
+//! to it.
 
 use super::console::{self, log};
 use super::disk::{self, Disk};
@@ -18,16 +19,16 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// The directory in which the new root is prepared.
+/// Mount point of the new root before the switch.
 const NEW_ROOT: &str = "/new";
-/// A USB disk needs seconds to appear, and some card readers need more for their firmware.
+/// USB disks take seconds to appear, and some card readers take longer to load their firmware.
 const DISK_TIMEOUT: Duration = Duration::from_secs(60);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const DISK_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Finds and mounts the slot, then executes [`super::node`] in it. Returns only on error: PID 1
-/// then exits, the kernel panics and reboots, and the boot loader selects the other slot if this
-/// one was on trial.
+/// Finds and mounts the slot, then executes [`super::node`] in it. Returns only on error. PID 1
+/// then exits, the kernel panics and reboots, and the boot loader rolls back if the slot was on
+/// trial.
 pub fn run() -> String {
     match boot() {
         Ok(never) => match never {},
@@ -86,15 +87,15 @@ fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
     let path = Path::new(SLOT_DIR).join(ROOT_FILE);
     let named = |error: io::Error| format!("{}: {error}", path.display());
     let file = File::open(&path).map_err(named)?;
-    // Kept open until the mount uses the device.
+    // Hold the loop device open until the mount references it.
     let (device, _held) = sys::attach_loop(&file).map_err(named)?;
     let _ = fs::create_dir(NEW_ROOT);
     mount(Some(device.as_str()), NEW_ROOT, Some("squashfs"), MsFlags::MS_RDONLY, None::<&str>)
         .map_err(|error| format!("failed to mount the root of slot {slot}: {error}"))
 }
 
-/// Mounts the configuration partition read-only, so that a power cut can only damage it during a
-/// write. If mounting fails, the node runs with default settings.
+/// Mounts the configuration partition read-only, so that a power failure can only corrupt it during
+/// a write. If mounting fails, the node runs with default settings.
 fn mount_config(disk: &Disk) {
     let device = disk.partition(CONFIG_PARTITION);
     let _ = fs::create_dir(BOOT_DIR);
@@ -153,7 +154,7 @@ fn switch_root(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error
     Ok(execv(&arguments[0], &arguments)?)
 }
 
-/// Removes the files of the initramfs. Only the new root is still mounted in it.
+/// Deletes the files in the initramfs. At this point the new root is the only mount left in it.
 fn free_initramfs() {
     let Ok(entries) = fs::read_dir("/") else { return };
     for entry in entries.flatten() {

@@ -12,30 +12,30 @@ use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// bramble's own socket, for requests about its state.
+/// bramble's local API socket, used for status queries.
 const API_SOCKET: &str = "/run/bramble/bramble.sock";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Largest answer that is read, in bytes.
+/// Maximum response size, in bytes.
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;
-/// How long a change must last before it is written to the card.
+/// How long the status must be stable before it is written to the card.
 const DEBOUNCE: Duration = Duration::from_secs(3);
-/// Shortest time between two writes: a card allows tens of thousands of writes, not millions.
+/// Minimum interval between writes. An SD card endures tens of thousands of writes, not millions.
 const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(60);
-/// While a node is starting, nothing is written before this time, because the state will soon
-/// change.
+/// Maximum time to defer writes while bramble is starting, when the status is about to change.
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// The cluster state that bramble reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterStatus {
     pub version: String,
-    /// This node's id, which is also that of its agent: two cards may have the same hostname.
+    /// The ID of this node and its agent. The hostname is not used, because it may not be unique.
     pub node_id: String,
-    /// The node's name in the cluster, which differs from its hostname if that was taken.
+    /// The node's name in the cluster. It differs from the hostname if another node already had
+    /// that name.
     pub name: String,
     pub agents: usize,
     pub leader: Option<String>,
-    /// Ids of the agents that are connected to the leader.
+    /// IDs of the agents that are connected to the leader.
     pub connected: Vec<String>,
     /// The setup code for creating the first user in the web UI, if the API requires
     /// authentication.
@@ -43,8 +43,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// Returns the id of this node's agent, if the cluster has a leader and the agent is connected
-    /// to it.
+    /// Returns the ID of this node's agent, if the agent is connected to a leader.
     pub fn connected_agent_id(&self) -> Option<&str> {
         let mut connected = self.connected.iter().filter(|_| self.leader.is_some());
         connected.find(|id| **id == self.node_id).map(String::as_str)
@@ -85,7 +84,7 @@ pub fn query(open_api: bool) -> io::Result<ClusterStatus> {
     let (Some(answer), Some(own)) =
         (get::<StatusResponse>("/v1/bramble/status")?, get::<NodeResponse>("/v1/bramble/node")?)
     else {
-        // bramble runs, but has no information about a cluster.
+        // bramble is running but has no cluster state.
         return Ok(ClusterStatus::default());
     };
     let agents = answer.agents.len();
@@ -148,7 +147,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns the text of `status.txt`, for editors of any system.
+    /// Renders `status.txt`, with CRLF line endings so that editors on any OS can display it.
     pub fn text(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.hostname, self.state), String::new()];
         let trial = if self.on_trial { ", on trial" } else { "" };
@@ -221,7 +220,7 @@ impl StatusReporter {
         }
     }
 
-    /// Reports changes.
+    /// Prints the changed lines and writes the status to the card when a write is due.
     pub fn report(&mut self, status: &Status) {
         let text = status.text();
         let now = Instant::now();

@@ -1,4 +1,4 @@
-//! System calls that nix does not have. The only unsafe code in a node's PID 1.
+//! Wrappers for system calls that nix lacks. Most of PID 1's unsafe code is here.
 
 #![allow(unsafe_code)]
 
@@ -26,9 +26,9 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Loads a module. If it is loaded already, that is no error.
+/// Loads a kernel module. Succeeds if the module is already loaded.
 pub fn load_module(file: &File, parameters: &CStr) -> io::Result<()> {
-    // SAFETY: the descriptor is open and the text ends with a zero for the whole call.
+    // SAFETY: the descriptor is open and the string is NUL-terminated for the duration of the call.
     let result =
         unsafe { libc::syscall(libc::SYS_finit_module, file.as_raw_fd(), parameters.as_ptr(), 0) };
     match checked(result as libc::c_int) {
@@ -62,15 +62,15 @@ struct LoopConfig {
     reserved: [u64; 8],
 }
 
-/// Creates a read-only block device for a file; returns its path. It is removed when it is no
-/// longer used.
+/// Attaches a file to a read-only loop device and returns the device's path and handle. The device
+/// detaches automatically when it is no longer in use.
 pub fn attach_loop(file: &File) -> io::Result<(String, File)> {
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
-    // SAFETY: takes no argument.
+    // SAFETY: this ioctl takes no argument.
     let number = checked(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) })?;
     let path = format!("/dev/loop{number}");
     let device = OpenOptions::new().read(true).open(&path)?;
-    // SAFETY: both structs are plain numbers, for which zero is a value.
+    // SAFETY: both structs contain only integers, so all-zero is a valid value.
     let mut config: LoopConfig = unsafe { std::mem::zeroed() };
     config.fd = file.as_raw_fd() as u32;
     config.info.flags = LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR;
@@ -96,7 +96,7 @@ struct BlkpgArgument {
     data: *mut BlkpgPartition,
 }
 
-/// Gives the kernel a partition's new length while it is in use, in bytes.
+/// Updates the kernel's size of a partition that is in use. `start` and `length` are in bytes.
 pub fn resize_partition(disk: &File, number: u32, start: u64, length: u64) -> io::Result<()> {
     let mut partition = BlkpgPartition {
         start: start as i64,
@@ -111,7 +111,7 @@ pub fn resize_partition(disk: &File, number: u32, start: u64, length: u64) -> io
         length: size_of::<BlkpgPartition>() as i32,
         data: &raw mut partition,
     };
-    // SAFETY: the kernel reads both structs, which have its layout and outlive the call.
+    // SAFETY: both structs match the kernel's layout and outlive the call.
     checked(unsafe { libc::ioctl(disk.as_raw_fd(), BLKPG, &raw const argument) }).map(|_| ())
 }
 
@@ -124,11 +124,11 @@ pub fn resize_ext4(mount: &File, blocks: u64) -> io::Result<()> {
 
 /// Drops a block device's cached data, so that the next read comes from the medium.
 pub fn drop_cache(device: &File) -> io::Result<()> {
-    // SAFETY: takes no argument.
+    // SAFETY: this ioctl takes no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), BLKFLSBUF, 0) }).map(|_| ())
 }
 
-/// Sets the seconds after which the watchdog resets the machine.
+/// Sets the timeout, in seconds, after which the watchdog resets the host.
 pub fn set_watchdog(device: &File, seconds: i32) -> io::Result<()> {
     let mut seconds = seconds;
     // SAFETY: the kernel reads and writes one int.
@@ -138,7 +138,7 @@ pub fn set_watchdog(device: &File, seconds: i32) -> io::Result<()> {
 
 pub fn feed_watchdog(device: &File) -> io::Result<()> {
     let mut unused = 0i32;
-    // SAFETY: the kernel at most writes one int.
+    // SAFETY: the kernel writes at most one int.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), WDIOC_KEEPALIVE, &raw mut unused) })
         .map(|_| ())
 }
@@ -146,7 +146,8 @@ pub fn feed_watchdog(device: &File) -> io::Result<()> {
 /// Lowers the CPU and I/O priority of the calling thread.
 pub fn lower_priority() -> io::Result<()> {
     const NICE: libc::c_int = 10;
-    // linux/ioprio.h: this thread, in the class that is served only when the disk is idle.
+    // From linux/ioprio.h: target this thread and use the idle class, which only gets I/O when the
+    // disk is otherwise idle.
     const THREAD: libc::c_int = 1;
     const IDLE: libc::c_int = 3 << 13;
     // SAFETY: no pointers; on Linux both calls affect only the calling thread.
@@ -164,8 +165,8 @@ const RNDADDENTROPY: libc::Ioctl = 0x4008_5203;
 /// A random seed.
 pub type Seed = [u8; 32];
 
-/// Random bytes. With `wait`, the kernel collects random data until it has enough; without, there
-/// may be none yet.
+/// Returns random bytes. With `wait`, blocks while the kernel collects entropy. Otherwise, fails if
+/// there is not enough entropy yet.
 pub fn random(wait: bool) -> io::Result<Seed> {
     let flags = if wait { 0 } else { libc::GRND_NONBLOCK };
     let mut seed = Seed::default();
@@ -174,7 +175,7 @@ pub fn random(wait: bool) -> io::Result<Seed> {
         let read = unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), flags) };
         match usize::try_from(read) {
             Ok(count) if count == seed.len() => return Ok(seed),
-            // The kernel does not do this for so few bytes.
+            // A short read does not happen for a request this small.
             Ok(_) => {}
             Err(_) if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => {}
             Err(_) => return Err(io::Error::last_os_error()),
@@ -197,16 +198,16 @@ pub fn add_entropy(seed: &Seed) -> io::Result<()> {
     checked(unsafe { libc::ioctl(device.as_raw_fd(), RNDADDENTROPY, &raw const pool) }).map(|_| ())
 }
 
-/// How the machine is shut down.
+/// How the host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownMode {
     Reboot,
-    /// A Pi's firmware starts the other slot once.
+    /// Reboot and have the Pi's firmware boot the other slot once.
     TryBoot,
     Poweroff,
 }
 
-/// Stops this machine at once. Returns only if the kernel refuses.
+/// Reboots or powers off the host immediately. Returns only if the system call fails.
 pub fn reboot(how: ShutdownMode) -> io::Error {
     const MAGIC: [libc::c_int; 2] =
         [libc::LINUX_REBOOT_MAGIC1 as libc::c_int, libc::LINUX_REBOOT_MAGIC2];
@@ -216,14 +217,14 @@ pub fn reboot(how: ShutdownMode) -> io::Error {
         ShutdownMode::TryBoot => libc::LINUX_REBOOT_CMD_RESTART2,
         ShutdownMode::Poweroff => libc::LINUX_REBOOT_CMD_POWER_OFF,
     };
-    // SAFETY: the argument is a text that ends with a zero and is never freed.
+    // SAFETY: the argument is a static NUL-terminated string.
     unsafe {
         libc::syscall(libc::SYS_reboot, MAGIC[0], MAGIC[1], command, argument.as_ptr());
     }
     io::Error::last_os_error()
 }
 
-/// Let Ctrl-Alt-Del send SIGINT to PID 1, which then shuts down in order.
+/// Makes Ctrl-Alt-Del send SIGINT to PID 1, which triggers a graceful shutdown.
 pub fn catch_ctrl_alt_del() {
     // SAFETY: no pointers.
     unsafe {
@@ -233,7 +234,7 @@ pub fn catch_ctrl_alt_del() {
 
 /// Sets the wall clock.
 pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
-    // SAFETY: zero is a value of a timeval.
+    // SAFETY: all-zero is a valid timeval.
     let mut time: libc::timeval = unsafe { std::mem::zeroed() };
     time.tv_sec = seconds as _;
     time.tv_usec = micros as _;
@@ -241,24 +242,24 @@ pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
     checked(unsafe { libc::settimeofday(&raw const time, std::ptr::null()) }).map(|_| ())
 }
 
-/// Makes this descriptor the process's standard input, output and error.
+/// Redirects stdin, stdout and stderr to this descriptor.
 pub fn redirect_stdio(fd: BorrowedFd<'_>) {
     for standard in 0..3 {
-        // SAFETY: both are numbers of descriptors.
+        // SAFETY: dup2 takes only descriptor numbers, no pointers.
         unsafe {
             libc::dup2(fd.as_raw_fd(), standard);
         }
     }
 }
 
-/// A socket of the kernel's netlink, bound to `groups`.
+/// Opens a netlink socket that is subscribed to the multicast `groups`.
 pub fn netlink(protocol: i32, groups: u32) -> io::Result<OwnedFd> {
     let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC;
     // SAFETY: no pointers.
     let fd = checked(unsafe { libc::socket(libc::AF_NETLINK, kind, protocol) })?;
     // SAFETY: the descriptor is new and has no other owner.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
-    // SAFETY: zero is a value of a sockaddr_nl.
+    // SAFETY: all-zero is a valid sockaddr_nl.
     let mut address: libc::sockaddr_nl = unsafe { std::mem::zeroed() };
     address.nl_family = libc::AF_NETLINK as u16;
     address.nl_groups = groups;
@@ -268,7 +269,7 @@ pub fn netlink(protocol: i32, groups: u32) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// A socket for ARP packets on one interface; reads time out after `wait_ms`.
+/// Opens a socket for ARP packets on one interface. Reads time out after `wait_ms`.
 pub fn arp_socket(interface: u32, wait_ms: i64) -> io::Result<OwnedFd> {
     let protocol = (libc::ETH_P_ARP as u16).to_be();
     let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC;
@@ -276,7 +277,7 @@ pub fn arp_socket(interface: u32, wait_ms: i64) -> io::Result<OwnedFd> {
     let fd = checked(unsafe { libc::socket(libc::AF_PACKET, kind, i32::from(protocol)) })?;
     // SAFETY: the descriptor is new and has no other owner.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
-    // SAFETY: zero is a value of a sockaddr_ll.
+    // SAFETY: all-zero is a valid sockaddr_ll.
     let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
     address.sll_family = libc::AF_PACKET as u16;
     address.sll_protocol = protocol;
@@ -284,7 +285,7 @@ pub fn arp_socket(interface: u32, wait_ms: i64) -> io::Result<OwnedFd> {
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
     // SAFETY: the kernel reads a sockaddr_ll of that length.
     checked(unsafe { libc::bind(fd, (&raw const address).cast(), length) })?;
-    // SAFETY: zero is a value of a timeval.
+    // SAFETY: all-zero is a valid timeval.
     let mut time: libc::timeval = unsafe { std::mem::zeroed() };
     time.tv_usec = (wait_ms * 1000) as _;
     let length = size_of::<libc::timeval>() as libc::socklen_t;

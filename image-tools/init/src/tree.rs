@@ -1,4 +1,4 @@
-//! The file tree of a running node: what is mounted over the read-only root, and `/etc`.
+//! Sets up a running node's file systems: the mounts on top of the read-only root, and `/etc`.
 
 use super::console::log;
 use bramble_image_format::layout::{CA_ROOTS, TRUST_STORE};
@@ -10,17 +10,17 @@ use std::path::Path;
 
 pub const BRAMBLE_CONFIG: &str = "/etc/bramble/bramble.toml";
 pub const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Options for file systems in memory, which only contain small files: logs and sockets.
+/// Mount options for a tmpfs that only holds small files, such as logs and sockets.
 const SMALL: &str = "mode=755,size=16m";
-/// Kernel settings: after an error in the kernel, the machine restarts instead of continuing.
+/// Sysctls that make the host reboot after a kernel error instead of continuing to run.
 const SETTINGS: [(&str, &str); 3] = [
     ("/proc/sys/kernel/panic", "10"),
     ("/proc/sys/kernel/panic_on_oops", "1"),
     ("/proc/sys/kernel/hung_task_timeout_secs", "0"),
 ];
 
-/// Mounts the file systems of a running node. If one fails, that is reported and the others are
-/// mounted.
+/// Mounts the file systems of a running node. A failed mount is logged and does not stop the
+/// remaining mounts.
 pub fn mount_all() {
     let strict = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let all = [
@@ -60,7 +60,7 @@ pub fn mount_all() {
     }
 }
 
-/// Mounts a writable copy of the image's `/etc` over it.
+/// Bind-mounts a writable copy of `/etc` over the image's `/etc`.
 fn make_etc_writable() -> io::Result<()> {
     const COPY: &str = "/run/etc";
     fs::create_dir_all(COPY)?;
@@ -85,7 +85,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Enables every controller for the cgroups below the root.
+/// Enables all controllers for the children of the root cgroup.
 fn delegate_controllers() {
     let controllers = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     for controller in controllers.split_ascii_whitespace() {
@@ -93,7 +93,7 @@ fn delegate_controllers() {
     }
 }
 
-/// Sets the node's name and writes the files that contain it.
+/// Sets the hostname and writes the files that contain it.
 pub fn set_hostname(hostname: &str, machine_id: &str) {
     if let Err(error) = nix::unistd::sethostname(hostname) {
         log(&format!("failed to set the hostname: {error}"));
@@ -120,14 +120,14 @@ pub fn set_hostname(hostname: &str, machine_id: &str) {
 /// Adds the user's CA certificates to the image's trust store.
 pub fn trust(certificates: &[String]) {
     if !certificates.is_empty() {
-        // The link leads into the read-only root.
+        // Remove the symlink first, because it points into the read-only root.
         let _ = fs::remove_file(TRUST_STORE);
         let roots = fs::read_to_string(CA_ROOTS).unwrap_or_default();
         write_file(TRUST_STORE, roots + &certificates.concat(), 0o644);
     }
 }
 
-/// Writes a file in `/etc`, and reports an error.
+/// Writes a file, creating its parent directory. Errors are logged.
 pub fn write_file(path: &str, content: impl AsRef<[u8]>, mode: u32) {
     let write = || -> io::Result<()> {
         if let Some(dir) = Path::new(path).parent() {

@@ -1,4 +1,4 @@
-//! Writes an update into the spare slot: checks it before, and verifies the slot afterwards.
+//! Validates an update, writes it to the spare slot and verifies the result.
 
 use super::console::log;
 use super::identity::hex;
@@ -12,10 +12,10 @@ use std::path::Path;
 use thiserror::Error;
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// Bytes after which the data is flushed: other writes to the card, such as a master's log, have to
-/// wait for each flush.
+/// Bytes to write between flushes. Other writes to the card, such as a master's log, wait for each
+/// flush.
 const FLUSH_BYTES: u64 = 2 << 20;
-/// How much of the slot's start is cleared first: its boot sector, in bytes.
+/// Number of bytes to zero at the start of the slot before writing. This covers the boot sector.
 const WIPE_BYTES: usize = 4096;
 
 #[derive(Debug, Error)]
@@ -43,12 +43,11 @@ pub enum StageError {
     ReadBack,
 }
 
-/// Writes the update file at `path` to the slot on `device`; returns its version. First the slot's
-/// boot sector is cleared, and the new one is written last, so that an incomplete slot never looks
-/// complete.
+/// Writes the update file at `path` to the slot on `device` and returns its version. The boot
+/// sector is cleared first and written last, so that an incomplete slot never looks complete.
 ///
 /// # Errors
-/// The file is not an update for this board, or the device returns other data than were written.
+/// The file is not an update for this board, or the data read back differs from the data written.
 pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageError> {
     let named = |source| StageError::Open { path: path.display().to_string(), source };
     let mut file = File::open(path).map_err(named)?;
@@ -78,19 +77,20 @@ pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageErr
         Ok(_) => StageError::ReadBack,
         Err(source) => StageError::Write(source),
     };
-    // The slot may look complete already.
+    // Wipe the slot, because it may already look complete.
     wipe(&mut slot).map_err(StageError::Write)?;
     Err(error)
 }
 
-/// Digest of the data on the medium.
+/// Returns the digest of the data on the medium, bypassing the cache.
 fn read_back(slot: &mut File, length: u64) -> io::Result<String> {
     sys::drop_cache(slot).or_else(only_for_files)?;
     slot.rewind()?;
     digest(slot, length)
 }
 
-/// Only block devices have caches to drop; a file in a test has none.
+/// Ignores `ENOTTY`, which the regular files in tests return because only block devices support
+/// dropping the cache.
 fn only_for_files(error: io::Error) -> io::Result<()> {
     if error.raw_os_error() == Some(libc::ENOTTY) { Ok(()) } else { Err(error) }
 }
@@ -111,7 +111,8 @@ fn read_header(file: &mut File) -> Result<Header, UpdateError> {
     Header::parse(&bytes)
 }
 
-/// Digest of the next `length` bytes; with fewer, the digest is different.
+/// Returns the digest of the next `length` bytes. A short input yields a different digest, not an
+/// error.
 fn digest(from: impl Read, length: u64) -> io::Result<String> {
     let mut hash = Sha256::new();
     let mut chunk = vec![0; CHUNK_BYTES];

@@ -9,10 +9,11 @@ use std::io::Write;
 use std::path::Path;
 
 const DEVICE: &str = "/dev/watchdog";
-/// Time until the reset, longer than any delay of the main loop. A Pi allows at most 15 seconds.
+/// Timeouts to try, in order. Both exceed any delay in the main loop. A Pi supports at most 15
+/// seconds.
 const SECONDS: [i32; 2] = [60, 15];
-/// The module used without such hardware: a timer in the kernel, which does not help if the kernel
-/// itself hangs.
+/// Fallback module for hosts without a hardware watchdog. It uses a kernel timer, so it cannot
+/// recover from a kernel hang.
 const SOFT: &str = "softdog";
 
 /// Kernel argument that turns the watchdog `off`. QEMU's Raspberry Pi resets as soon as the
@@ -22,7 +23,7 @@ const ARGUMENT: &str = "bramble.watchdog";
 pub struct Watchdog(Option<File>);
 
 impl Watchdog {
-    /// Starts the watchdog: that of the hardware if there is one, else the kernel's.
+    /// Starts the hardware watchdog, or the kernel's software watchdog if there is none.
     pub fn start(modules: &mut Modules) -> Watchdog {
         let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
         if argument(&arguments, ARGUMENT) == Some("off") {
@@ -37,7 +38,7 @@ impl Watchdog {
             log("no watchdog available: a hung node will need a manual reset");
             return Watchdog(None);
         };
-        // If the device accepts neither time, it keeps its own.
+        // If the device rejects both timeouts, it uses its default.
         let _ = SECONDS.into_iter().any(|seconds| sys::set_watchdog(&device, seconds).is_ok());
         Watchdog(Some(device))
     }
@@ -49,7 +50,7 @@ impl Watchdog {
         }
     }
 
-    /// Stops the watchdog, because the machine is being shut down.
+    /// Disarms the watchdog before the host powers off.
     pub fn stop(&mut self) {
         if let Some(mut device) = self.0.take() {
             let _ = device.write_all(b"V");

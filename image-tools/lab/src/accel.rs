@@ -13,7 +13,8 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// A VM without console output for this long is hung; a working one needs less than a fifth of it.
+/// A VM that prints nothing for this long is considered hung. A healthy VM needs less than a fifth
+/// of this time.
 const CONSOLE_OUTPUT_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,7 +29,7 @@ pub enum AccelMode {
     Tcg,
 }
 
-/// The method that is used.
+/// The accelerator in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accel {
     Kvm,
@@ -36,10 +37,10 @@ pub enum Accel {
 }
 
 impl Accel {
-    /// Decides which method is used; the result of the test is stored with the lab.
+    /// Selects the accelerator. The result of the KVM probe is cached in the lab directory.
     ///
     /// # Errors
-    /// KVM is wanted but does not work, QEMU is not installed, or the test was interrupted.
+    /// KVM was requested but does not work, QEMU is not installed, or the probe was interrupted.
     pub fn select(
         wanted: AccelMode,
         place: &LabDir,
@@ -99,7 +100,7 @@ fn kvm_works(place: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> {
     Ok(spoken)
 }
 
-/// Returns the arguments for a machine that does not change the image.
+/// Returns the QEMU arguments for a probe VM that leaves the image unmodified.
 fn arguments(base: &Path, console: &Path, pid: &Path) -> Vec<String> {
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let disk = format!("file={},format=qcow2,if=none,id=disk", path(base));

@@ -1,4 +1,4 @@
-//! Requests to the API of nodes.
+//! A minimal client for the API of lab nodes.
 
 use reqwest::{Client, Method, StatusCode};
 use serde::Deserialize;
@@ -37,7 +37,7 @@ pub struct Agent {
 #[derive(Debug, Deserialize)]
 pub struct Master {
     pub name: String,
-    /// `voter` if it has a vote.
+    /// The master's membership status, which is `voter` for voters.
     pub standing: String,
 }
 
@@ -60,12 +60,12 @@ impl Api {
         self.get("/v1/bramble/status")
     }
 
-    /// Returns the agents of its cluster, with their roles.
+    /// Returns the cluster's agents and their roles.
     pub fn agents(self) -> Option<Vec<Agent>> {
         self.get("/v1/bramble/agents")
     }
 
-    /// Returns the masters of its cluster.
+    /// Returns the cluster's masters.
     pub fn masters(self) -> Option<Vec<Master>> {
         self.get("/v1/bramble/masters")
     }
@@ -90,8 +90,8 @@ impl Api {
         path: &str,
         body: &str,
     ) -> Result<(StatusCode, Vec<u8>), Box<dyn Error>> {
-        // The client needs a provider also for plain HTTP. One that was installed earlier works
-        // too.
+        // The client needs a crypto provider even for plain HTTP. The call fails harmlessly if a
+        // provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder()
             .no_proxy()
@@ -118,7 +118,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    /// Serves each of `answers` to one request, and returns the requests.
+    /// Starts a server that sends one of `answers` per request. The thread returns the requests.
     fn node(answers: &'static [&'static str]) -> (Api, std::thread::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = Api(listener.local_addr().unwrap());

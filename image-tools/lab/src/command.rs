@@ -161,7 +161,7 @@ pub fn run(args: LabArgs) -> Result<(), LabError> {
 
 fn print_status(args: &StatusArgs) -> Result<(), LabError> {
     let lab = &args.which.lab;
-    // Existing machines are shown even if their file is missing.
+    // Show existing machines even if the config file is missing.
     let described = if lab.config.exists() || !lab.directory().exists() {
         config::read(&lab.config)?
     } else {

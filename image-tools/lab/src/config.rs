@@ -1,6 +1,6 @@
-//! Reads the lab's machines from `VagrantConfig.yaml`, adds missing values, and checks them.
+//! Parses and validates the lab's machines in `VagrantConfig.yaml`, and fills in defaults.
 //!
-//! The rules are those of `tests/lab/lab.rb`, so that one file works for both.
+//! The rules match `tests/lab/lab.rb`, so that the same file works with and without Vagrant.
 
 use super::error::LabError;
 use saphyr::{LoadableYamlNode, Mapping, Scalar, Yaml};
@@ -13,14 +13,14 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 const KEYS: [&str; 6] = ["ip", "cpus", "memory", "memory-reserved", "type", "aliases"];
-/// Keys of older files, which are ignored: all machines here use the same image.
+/// Legacy keys, which are ignored because all lab machines use the same image.
 const OLD_KEYS: [&str; 3] = ["box", "box-url", "box-version"];
 /// The installer machine type, which this lab does not need.
 const IGNORED_TYPE: &str = "boot";
 const CPUS: u32 = 1;
 const CPUS_MAX: u32 = 64;
 const MEMORY_MIB: u32 = 256;
-/// With less memory the kernel cannot unpack itself.
+/// The kernel cannot decompress itself with less memory.
 const MEMORY_MIB_MIN: u32 = 128;
 const MEMORY_MIB_MAX: u32 = 1 << 20;
 /// The default network, used if no machine has an address.
@@ -41,7 +41,7 @@ pub enum Kind {
 impl Kind {
     const ALL: [Kind; 4] = [Kind::Full, Kind::Master, Kind::AgentPrivate, Kind::AgentPublic];
 
-    /// Returns the type's name in the file.
+    /// Returns the type's name in the config file.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Full => "full",
@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// Returns the role of its node.
+    /// Returns the node role for this machine type.
     pub fn role(self) -> &'static str {
         match self {
             Kind::Full => "auto",
@@ -60,8 +60,8 @@ impl Kind {
         }
     }
 
-    /// Returns whether the node is a voter. Any voter may bootstrap the cluster; several agree on
-    /// one.
+    /// Returns whether the node is a voter. Any voter may bootstrap the cluster; multiple voters
+    /// agree on a single cluster.
     pub fn is_voter(self) -> bool {
         matches!(self, Kind::Full | Kind::Master)
     }
@@ -104,10 +104,10 @@ pub fn address_in(network: Ipv4Addr, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(a, b, c, last)
 }
 
-/// Reads the machines of a file, in its order.
+/// Reads the machines from a config file, in file order.
 ///
 /// # Errors
-/// The file cannot be read, or contains a mistake; the message gives its place and the right form.
+/// The file is unreadable or invalid. The message gives the location and the expected format.
 pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
     let place = path.display().to_string();
     let bytes = fs::read(path).map_err(|error| {
@@ -130,10 +130,10 @@ fn has_old_key(line: &str) -> bool {
     words.filter_map(|word| word.split_once(':')).any(|(key, _)| OLD_KEYS.contains(&key))
 }
 
-/// Parses the machines of a file called `place`.
+/// Parses the machines in a config file. `place` is the file name for error messages.
 ///
 /// # Errors
-/// As [`read`].
+/// See [`read`].
 pub fn parse(text: &str, place: &str) -> Result<Vec<Machine>, LabError> {
     let wrong = |text: String| LabError::Config { place: place.into(), text };
     let form = || wrong("define one machine per line, for example `m1: {type: master}`".into());
@@ -156,11 +156,11 @@ struct Draft {
     machine: Machine,
 }
 
-/// The fields of a machine, with the messages for wrong ones.
+/// A machine's YAML fields, with accessors that validate them.
 struct Fields<'y>(Option<&'y Mapping<'y>>);
 
 impl<'y> Fields<'y> {
-    /// A field that exists and is not empty.
+    /// Returns a field's value unless it is missing or null.
     fn get(&self, key: &str) -> Option<&'y Yaml<'y>> {
         let found = |(name, value): (&'y Yaml<'y>, &'y Yaml<'y>)| {
             (name.as_str() == Some(key) && !value.is_null()).then_some(value)
@@ -226,7 +226,7 @@ impl<'y> Fields<'y> {
 }
 
 impl Draft {
-    /// Reads one machine; none if it is not needed. The error says what is wrong.
+    /// Parses one machine. Returns `None` if its type is ignored.
     fn read(name: &str, given: &Yaml<'_>) -> Result<Option<Draft>, String> {
         if !is_name(name) {
             return Err("a name must be at most 63 letters, digits and '-', with no '-' at the \
@@ -266,7 +266,7 @@ fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len()) && edges && text.chars().all(good)
 }
 
-/// Makes sure that every machine has an address, and that all are in one network.
+/// Assigns missing addresses and checks that all addresses are unique and in one network.
 fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
     let mut taken = BTreeSet::new();
     let given: Vec<_> = drafts.iter().filter_map(|draft| draft.ip).collect();

@@ -1,5 +1,5 @@
-//! Removes machines, including those left incomplete by a crash. Removing the last one removes the
-//! lab.
+//! Removes machines, including those left incomplete by a crash. Removing the last machine also
+//! removes the lab.
 
 use super::api::Api;
 use super::config::Machine;
@@ -12,9 +12,9 @@ use std::path::Path;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Destroyed {
     pub machines: Vec<String>,
-    /// The network, keys and images were removed too.
+    /// Whether the lab's network, keys and images were also removed.
     pub lab: bool,
-    /// The last master was removed, so the remaining machines have no leader.
+    /// Whether the last master was removed, leaving the remaining machines without a leader.
     pub leaderless: bool,
 }
 
@@ -88,10 +88,10 @@ fn check_quorum(voters: &[String], made: &[String], gone: &[String]) -> Result<(
     )))
 }
 
-/// Stops a machine and removes its network interface. Its disk stays.
+/// Stops a machine and removes its network interface, but retains its disk.
 ///
 /// # Errors
-/// Its process does not end.
+/// The QEMU process does not exit.
 pub fn halt(place: &LabDir, name: &str) -> Result<(), LabError> {
     machine::stop(&place.files(name))?;
     let made = place.machines()?.into_iter().find(|(made, _)| made == name);
@@ -104,7 +104,7 @@ pub fn halt(place: &LabDir, name: &str) -> Result<(), LabError> {
 /// Removes a machine.
 ///
 /// # Errors
-/// Its process does not end, or its files cannot be removed.
+/// The QEMU process does not exit, or the machine's files cannot be removed.
 pub fn remove_machine(place: &LabDir, name: &str) -> Result<(), LabError> {
     halt(place, name)?;
     place.remove_machine(name)
@@ -113,7 +113,7 @@ pub fn remove_machine(place: &LabDir, name: &str) -> Result<(), LabError> {
 /// Removes the lab.
 ///
 /// # Errors
-/// As [`remove_machine`], or the network cannot be removed.
+/// [`remove_machine`] fails, or the network cannot be removed.
 pub fn remove_lab(place: LabDir) -> Result<(), LabError> {
     for (name, _) in place.machines()? {
         remove_machine(&place, &name)?;

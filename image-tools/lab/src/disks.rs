@@ -14,14 +14,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Size of a machine's disk, of which only the written part takes space, in bytes.
+/// Virtual size of a VM's disk, in bytes. Only written blocks take up space.
 const DISK_BYTES: u64 = 8 << 30;
 
-/// Returns the image for new machines: a copy of the given one, or else the lab's latest. A copy,
-/// because the image may be built again while machines run.
+/// Returns the base image for new machines: a copy of `image`, or the lab's latest image if none is
+/// given. The image is copied because it may be rebuilt while machines are running.
 ///
 /// # Errors
-/// No image was given and the lab has none, it is not an x86 image, or copying failed.
+/// No image was given and the lab has none, the image is not for x86, or copying failed.
 pub fn base(place: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
     let directory = place.images()?;
     let Some(image) = image else { return latest(&directory) };
@@ -45,7 +45,7 @@ pub fn base(place: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
     Ok(copy)
 }
 
-/// A digest that changes with the image file, without reading all of it.
+/// Fingerprints an image file by its path and metadata, without reading its content.
 fn digest(image: &Path) -> Result<String, LabError> {
     const LETTERS: usize = 16;
     let path = image.canonicalize().with_context(failed_to("resolve", image))?;
@@ -55,10 +55,10 @@ fn digest(image: &Path) -> Result<String, LabError> {
     Ok(hex::encode(digest)[..LETTERS].to_string())
 }
 
-/// Returns the image that was added last.
+/// Returns the most recently added image.
 ///
 /// # Errors
-/// There is none.
+/// The directory has no images.
 pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
     let entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
     let paths = entries.flatten().map(|entry| entry.path());

@@ -1,16 +1,16 @@
-//! Errors of a lab.
+//! Errors from lab commands.
 
 use bramble_disk::DiskError;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum LabError {
-    /// A mistake in the machines' file.
+    /// The config file is invalid.
     #[error("{place}: {text}")]
     Config { place: String, text: String },
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The request is refused, for this reason.
+    /// The request was rejected for the given reason.
     #[error("{0}")]
     Refused(String),
     /// Machines did not respond in time.

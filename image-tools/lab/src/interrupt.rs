@@ -13,10 +13,10 @@ use tokio::signal::unix::{SignalKind, signal};
 pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// Listens from now on, until this process ends. Programs that it starts are not affected.
+    /// Installs signal handlers for the lifetime of this process. Child processes are not affected.
     ///
     /// # Errors
-    /// The system does not allow it.
+    /// The handlers cannot be installed.
     pub fn listen() -> Result<Interrupt, LabError> {
         let asked = Interrupt::default();
         let doing = || "failed to install signal handlers".to_string();

@@ -13,16 +13,17 @@ use std::path::Path;
 /// The cluster's join token and bootstrap file, and the SSH public key.
 pub struct Keys {
     pub token: String,
-    /// The bootstrap file, unchanged; none if a cluster exists already, or has another token now.
+    /// The unmodified bootstrap file, or `None` when joining an existing cluster or after its token
+    /// has changed.
     pub founding: Option<Vec<u8>>,
     /// The lab's SSH public key.
     pub ssh: String,
 }
 
 impl Keys {
-    /// Reads the keys in `directory`, or creates them with bramble (`given`, or the binary that is
-    /// found). `founded` means that the lab already has a master; otherwise a node bootstraps the
-    /// cluster with the original token.
+    /// Reads the keys in `directory`, or creates them with the bramble binary (`given`, or
+    /// auto-detected). `founded` means that the lab already has a master; otherwise a node
+    /// bootstraps the cluster with the original token.
     ///
     /// # Errors
     /// The bramble binary is missing or failed.
@@ -32,7 +33,8 @@ impl Keys {
         founded: bool,
     ) -> Result<Keys, LabError> {
         if !directory.exists() {
-            // Both files or none: after an interruption, both are created again.
+            // Create the keys in a temporary directory, so that an interrupted run leaves no
+            // partial set.
             let beside = directory.with_extension("new");
             let _ = fs::remove_dir_all(&beside);
             let program = bramble::find_binary(given)?.ok_or_else(|| {
@@ -59,7 +61,7 @@ impl Keys {
         if founded { Ok(keys) } else { keys.with_token(directory, first) }
     }
 
-    /// Uses the keys to join an existing cluster, with its present token if that is known.
+    /// Prepares the keys for joining an existing cluster, using its current token if known.
     ///
     /// # Errors
     /// The token cannot be stored.
@@ -68,7 +70,7 @@ impl Keys {
         Keys { founding: None, ..self }.with_token(directory, token)
     }
 
-    /// Uses another token from now on.
+    /// Replaces the token and saves it.
     fn with_token(self, directory: &Path, token: String) -> Result<Keys, LabError> {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));

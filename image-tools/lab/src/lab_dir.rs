@@ -30,17 +30,17 @@ const IMAGES: &str = "images";
 const MACHINES: &str = "machines";
 const ACCEL: &str = "accel";
 const TRIAL: &str = "trial";
-/// Letters of a lab's id, which must fit into names of interfaces.
+/// Length of a lab's ID, which must fit in network interface names.
 const ID_LETTERS: usize = 8;
 
-/// Settings of a lab that never change.
+/// A lab's immutable settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Description {
     network: Ipv4Addr,
     host: Ipv4Addr,
 }
 
-/// A lab.
+/// A handle to a lab's directory.
 #[derive(Debug)]
 pub struct LabDir {
     top: PathBuf,
@@ -82,10 +82,10 @@ impl MachineFiles {
 pub struct LabLock(#[expect(dead_code, reason = "held until dropped")] Flock<File>);
 
 impl LabDir {
-    /// Opens the lab in a directory; none if there is none.
+    /// Opens the lab in a directory, or returns `None` if the directory has no lab.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// `lab.json` cannot be read.
     pub fn open(directory: &Path) -> Result<Option<LabDir>, LabError> {
         let path = directory.join(DESCRIPTION);
         let text = match fs::read(&path) {
@@ -99,10 +99,10 @@ impl LabDir {
         Ok(Some(LabDir { top, description }))
     }
 
-    /// Opens the lab for these machines, or creates it; returns whether it is new.
+    /// Opens or creates the lab for these machines, and returns whether it was created.
     ///
     /// # Errors
-    /// The directory is used for something else, or the lab has another network.
+    /// The directory contains unrelated files, or the lab uses a different network.
     pub fn open_or_make(
         directory: &Path,
         machines: &[Machine],
@@ -149,10 +149,10 @@ impl LabDir {
         self.top.join(KEYS)
     }
 
-    /// Returns the directory for images; created if necessary.
+    /// Returns the image directory, creating it if necessary.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// The directory cannot be created.
     pub fn images(&self) -> Result<PathBuf, LabError> {
         let path = self.top.join(IMAGES);
         private(&path)?;
@@ -183,10 +183,10 @@ impl LabDir {
         MachineFiles::within(&self.top.join(MACHINES).join(name))
     }
 
-    /// Creates a machine's directory, with its settings.
+    /// Creates a machine's directory and saves its definition there.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The directory or file cannot be written.
     pub fn describe(&self, machine: &Machine) -> Result<MachineFiles, LabError> {
         private(&self.top.join(MACHINES))?;
         let files = self.files(&machine.name);
@@ -195,7 +195,7 @@ impl LabDir {
         Ok(files)
     }
 
-    /// Returns the machines that were created, completely or not, by name.
+    /// Returns all created machines, including incomplete machines, sorted by name.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -217,18 +217,18 @@ impl LabDir {
         Ok(made)
     }
 
-    /// Locks the lab, so that only this process changes it.
+    /// Acquires the lab's exclusive lock without blocking.
     ///
     /// # Errors
-    /// Another process has locked it.
+    /// Another process holds the lock.
     pub fn try_lock(&self) -> Result<LabLock, LabError> {
         self.lock(FlockArg::LockExclusiveNonblock)
     }
 
-    /// Locks the lab, after other processes have finished.
+    /// Acquires the lab's exclusive lock, blocking until it is available.
     ///
     /// # Errors
-    /// The system does not allow it.
+    /// The lock file cannot be created or locked.
     pub fn wait_for_lock(&self) -> Result<LabLock, LabError> {
         self.lock(FlockArg::LockExclusive)
     }
@@ -248,7 +248,7 @@ impl LabDir {
     /// Removes a machine's files.
     ///
     /// # Errors
-    /// They cannot be removed.
+    /// The files cannot be removed.
     pub fn remove_machine(&self, name: &str) -> Result<(), LabError> {
         remove(&self.files(name).top)
     }
@@ -256,14 +256,14 @@ impl LabDir {
     /// Removes the lab's files, and its directory unless it contains other files.
     ///
     /// # Errors
-    /// They cannot be removed.
+    /// The files cannot be removed.
     pub fn remove(self) -> Result<(), LabError> {
         let keys = self.keys();
         let machines = self.top.join(MACHINES);
         for path in [machines, keys.with_extension("new"), keys] {
             remove(&path)?;
         }
-        // The last file marks the directory as a lab.
+        // Remove `lab.json` last, because it marks the directory as a lab.
         for name in [IMAGES, TRIAL, ACCEL, LOCK, DESCRIPTION] {
             remove(&self.top.join(name))?;
         }
@@ -324,7 +324,7 @@ mod tests {
         let alone = place.try_lock().unwrap();
         assert!(place.try_lock().unwrap_err().to_string().contains("command is running"));
         drop(alone);
-        // The same lab is opened again, unless the machines do not fit.
+        // The same lab is reopened, unless the machines' addresses conflict with it.
         let (again, new) = LabDir::open_or_make(&top, &of).unwrap();
         assert!(!new && again.network().namespace == place.network().namespace);
         let said =

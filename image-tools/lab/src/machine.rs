@@ -1,7 +1,7 @@
-//! One virtual machine: QEMU's command line, and the process that was started with it.
+//! Starts, finds and stops the QEMU process of one VM.
 //!
-//! No list of processes is stored, because it would be wrong after a crash: a machine's process is
-//! found by the machine's file names in its arguments.
+//! There is no stored process list, because it would be stale after a crash. Instead, a VM's
+//! process is identified by the VM's file paths on its command line.
 
 use super::accel::Accel;
 use super::config::Machine;
@@ -37,10 +37,10 @@ pub fn command(program: &str) -> Command {
     command
 }
 
-/// Starts a machine in a network namespace; its network interface is `plug`.
+/// Starts a machine in a network namespace, attached to the TAP device `plug`.
 ///
 /// # Errors
-/// QEMU is not installed, or does not start and gives the reason.
+/// QEMU is not installed or fails to start. The error includes QEMU's output.
 pub fn start(
     machine: &Machine,
     files: &MachineFiles,
@@ -54,14 +54,14 @@ pub fn start(
     Ok(())
 }
 
-/// QEMU's arguments. The machine starts with its own boot loader, so that updates, restarts and a
-/// slot on trial work as on real hardware.
+/// Returns QEMU's arguments. The VM boots through its own boot loader, so that updates, reboots and
+/// trial slots behave as on real hardware.
 fn arguments(machine: &Machine, files: &MachineFiles, plug: &str, accel: Accel) -> Vec<String> {
     let name = &machine.name;
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let (disk, cd, console) = (path(&files.disk), path(&files.settings), path(&files.console));
-    // As fast as the host's cache: if a power cut of this host damages a lab, nothing important is
-    // lost.
+    // `cache=unsafe` runs at the speed of the host's page cache. A power failure on the host may
+    // corrupt the lab, but a lab holds nothing important.
     let disk = format!("file={disk},format=qcow2,if=none,id=disk,cache=unsafe,discard=unmap");
     let cd = format!("file={cd},format=raw,if=none,id=cd,media=cdrom,readonly=on");
     let pairs = [
@@ -83,7 +83,7 @@ fn arguments(machine: &Machine, files: &MachineFiles, plug: &str, accel: Accel) 
         ("-device", "ide-cd,drive=cd".into()),
         ("-netdev", format!("tap,id=net,ifname={plug},script=no,downscript=no")),
         ("-device", format!("virtio-net-pci,netdev=net,romfile=,mac={}", mac(machine))),
-        // Returns memory that a node no longer uses to this host.
+        // Free page reporting returns the node's unused memory to the host.
         ("-device", "virtio-balloon-pci,free-page-reporting=on".into()),
         ("-device", "virtio-rng-pci".into()),
         (PID_FILE, files.pid.display().to_string()),
@@ -111,14 +111,14 @@ fn mac(machine: &Machine) -> String {
     format!("52:54:00:{b:02x}:{c:02x}:{d:02x}")
 }
 
-/// Returns the machine's UUID, the same at each start: derived from its path.
+/// Returns the machine's UUID, which is derived from its path and so is stable across restarts.
 fn uuid(files: &MachineFiles) -> String {
     let digest = hex::encode(Sha256::digest(files.pid.as_os_str().as_encoded_bytes()));
     let part = |from: usize, to: usize| &digest[from..to];
     format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(13, 16), part(17, 20), part(20, 32))
 }
 
-/// The process of a machine.
+/// A machine's QEMU process.
 pub struct Process(Pid);
 
 /// Finds the process of the machine with these files.
@@ -128,7 +128,7 @@ pub fn find(files: &MachineFiles) -> Option<Process> {
     pids.map(|pid| Process(Pid::from_raw(pid))).find(|process| process.is_of(files))
 }
 
-/// Returns the machines that run, with the settings with which they were created.
+/// Returns the running machines, with the definitions that they were created from.
 ///
 /// # Errors
 /// The lab's directory cannot be read.
@@ -142,7 +142,7 @@ impl Process {
         self.0.as_raw()
     }
 
-    /// Returns whether the process was started with these files; false if it has ended.
+    /// Returns whether the process is still running and was started with these files.
     pub fn is_of(&self, files: &MachineFiles) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
@@ -150,8 +150,7 @@ impl Process {
         words.windows(2).any(|pair| pair[0] == PID_FILE.as_bytes() && pair[1] == pid_file)
     }
 
-    /// Returns the memory that it uses on this host, with its part of shared memory (PSS), in
-    /// bytes.
+    /// Returns the process's memory usage on the host as proportional set size (PSS), in bytes.
     pub fn memory(&self) -> u64 {
         let rollup = format!("/proc/{}/smaps_rollup", self.0);
         let text = fs::read_to_string(rollup).unwrap_or_default();
@@ -235,7 +234,7 @@ mod tests {
             shell.stdin(Stdio::piped()).spawn().unwrap()
         };
         let (mut ours, mut other) = (sleeper(&files), sleeper(&others));
-        // Between fork and exec it still has the command line of this process.
+        // Between fork and exec, the child still has this process's command line.
         while find(&files).is_none() || find(&others).is_none() {
             sleep(POLL_INTERVAL);
         }

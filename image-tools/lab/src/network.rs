@@ -42,10 +42,10 @@ impl Network {
         Path::new(NAMESPACES).join(&self.namespace).exists()
     }
 
-    /// Creates the network, or the parts that are missing.
+    /// Creates the network, or any parts of it that are missing.
     ///
     /// # Errors
-    /// This host uses these addresses already, or the system does not allow it.
+    /// The host already uses these addresses, or an `ip` command failed.
     pub fn make(&self) -> Result<(), LabError> {
         if !self.has_veth() {
             self.check_free()?;
@@ -56,8 +56,8 @@ impl Network {
         let inside = ["-n", &self.namespace];
         let within = |words: &[&str]| ip(&[&inside[..], words].concat());
         if within(&["link", "show", BRIDGE]).is_err() {
-            // Without delay and snooping, machines find each other by multicast as soon as they
-            // start.
+            // Disable the forwarding delay and snooping, so that multicast discovery works as soon
+            // as a machine starts.
             let bridge = ["type", "bridge", "forward_delay", "0", "mcast_snooping", "0"];
             within(&[&["link", "add", BRIDGE][..], &bridge].concat())?;
         }
@@ -78,7 +78,7 @@ impl Network {
         Path::new("/sys/class/net").join(&self.veth).exists()
     }
 
-    /// Removes the network, also if parts are missing.
+    /// Removes the network, even if it is incomplete.
     ///
     /// # Errors
     /// The `ip` command failed.
@@ -111,7 +111,7 @@ impl Network {
         let _ = ip(&["-n", &self.namespace, "link", "del", &name]);
     }
 
-    /// Checks that this host does not use addresses of the lab already.
+    /// Checks that no route on the host overlaps the lab network.
     fn check_free(&self) -> Result<(), LabError> {
         let text = ip(&["-4", "-json", "route", "show", "table", "all"])?;
         let routes: Vec<Route> = serde_json::from_slice(&text)
@@ -131,7 +131,7 @@ impl Network {
     }
 }
 
-/// Interface names have at most 15 characters.
+/// Returns a TAP device name that fits the 15-character limit for interface names.
 fn tap_name(ip_of_machine: Ipv4Addr) -> String {
     format!("tap{}", ip_of_machine.octets()[3])
 }
@@ -146,17 +146,17 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
     Ipv4Addr::new(a, b, c.wrapping_add(1), 0)
 }
 
-/// This host's address: the first one that no machine has.
+/// Returns the address for the host, which is the first address not assigned to a machine.
 pub fn host_address(network: Ipv4Addr, taken: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
     let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !taken.contains(ip));
     free.next()
         .ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }
 
-/// A route of this host.
+/// An entry in the host's routing table.
 #[derive(Deserialize)]
 struct Route {
-    /// `default`, an address, or an address and its prefix.
+    /// `default`, an IP address or a CIDR prefix.
     #[serde(default)]
     dst: String,
     #[serde(default)]

@@ -1,12 +1,14 @@
-//! The role of agent-public machines: it is set through the cluster, which stores it.
+//! Assigns the role of agent-public machines. Roles are cluster state, so they are set through the
+//! API.
 
 use super::api::Api;
 use super::config::{Kind, Machine};
 
-/// The role whose apps run on agent-public machines, with its name from Mesos.
+/// The Mesos role for apps that run on agent-public machines.
 pub const PUBLIC: &str = "slave_public";
 
-/// Sets the role for those machines that are in the cluster and lack it; returns their names.
+/// Assigns the public role to agent-public machines that have joined the cluster and lack it.
+/// Returns their names.
 pub fn assign_public_role(machines: &[Machine]) -> Vec<String> {
     let asked = machines.iter().map(|machine| Api::of(machine.ip));
     let Some((api, known)) = asked.into_iter().find_map(|api| Some((api, api.agents()?))) else {

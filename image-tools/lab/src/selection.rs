@@ -42,10 +42,10 @@ pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabE
     Ok(())
 }
 
-/// Returns the machines with these names, in the file's order.
+/// Returns the named machines, in file order.
 ///
 /// # Errors
-/// There is no machine with one of the names, or none at all.
+/// A name is unknown, or the file defines no machines.
 pub fn choose(all: &[Machine], names: &[String], config: &Path) -> Result<Vec<Machine>, LabError> {
     let place = config.display().to_string();
     if all.is_empty() {

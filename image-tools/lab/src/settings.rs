@@ -16,10 +16,10 @@ use std::path::Path;
 pub const CLUSTER: &str = "lab";
 /// Length of the network's prefix.
 pub const PREFIX_BITS: u8 = 24;
-/// A CD's sector, in bytes.
+/// CD sector size, in bytes.
 const SECTOR: usize = 2048;
 
-/// A machine's `bramble.toml`.
+/// Renders a machine's `bramble.toml`.
 pub fn toml(machine: &Machine, keys: &Keys) -> String {
     let aliases = machine.aliases.join(",");
     let mut attributes = format!("type = {}", quoted(machine.kind.name()));
@@ -40,7 +40,7 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
         "[ssh]".into(),
         format!("keys = [{}]", quoted(&keys.ssh)),
         String::new(),
-        // The lab's network is separate, so plain curl may use the API.
+        // The lab network is isolated, so the API is open to unauthenticated clients such as curl.
         "[bramble]".into(),
         "open-api = true".into(),
     ];
@@ -51,10 +51,10 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Writes a machine's CD, which only its owner can read.
+/// Writes a machine's CD image, readable only by its owner.
 ///
 /// # Errors
-/// It cannot be written.
+/// The file cannot be written.
 pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError> {
     let text = toml(machine, keys);
     let mut files = vec![(CONFIG_FILE, text.as_bytes())];
@@ -62,7 +62,8 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
         files.push((FOUNDING_FILE, founding));
     }
     let written = || {
-        // A new file, because a running machine may have the old one in its drive.
+        // Write a new file and rename it, because a running machine may have the old file in its
+        // drive.
         let beside = path.with_extension("new");
         let _ = fs::remove_file(&beside);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
@@ -72,7 +73,7 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
     Ok(written().with_context(failed_to("write", path))?)
 }
 
-/// A tar archive whose length is a multiple of a CD's sector.
+/// Builds a tar archive, padded to a whole number of CD sectors.
 fn archive(files: &[(&str, &[u8])]) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for (name, bytes) in files {

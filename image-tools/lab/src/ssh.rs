@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 
 pub const SSH: &str = "ssh";
 pub const KEYGEN: &str = "ssh-keygen";
-/// Name of the key file in the directory of the lab's keys; that of the public half ends with
-/// `.pub`.
+/// Name of the private key in the lab's key directory. The public key has a `.pub` suffix.
 const KEY_FILE: &str = "ssh";
 /// Host keys are not checked: they change with each new disk, and the lab's network has no other
 /// machines.
@@ -44,26 +43,26 @@ pub fn make_key(keys: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Returns the public half of the lab's key, in the form for `bramble.toml`.
+/// Returns the lab's public key, in the format that `bramble.toml` expects.
 ///
 /// # Errors
-/// It cannot be read.
+/// The key file cannot be read.
 pub fn public_key(keys: &Path) -> Result<String, DiskError> {
     let path = keys.join(KEY_FILE).with_extension("pub");
     Ok(fs::read_to_string(&path).with_context(failed_to("read", &path))?.trim().to_string())
 }
 
-/// Arguments of ssh; a command for the machine may follow them.
+/// Returns the ssh arguments for a machine. The caller may append a remote command.
 fn arguments(keys: &Path, machine: &Machine, more: &[&str]) -> Vec<String> {
     let options = OPTIONS.iter().chain(more).flat_map(|option| ["-o".into(), option.to_string()]);
     let key = ["-i".to_string(), keys.join(KEY_FILE).display().to_string()];
     options.chain(key).chain([format!("root@{}", machine.ip)]).collect()
 }
 
-/// Replaces this process by ssh to a machine, with a command or a shell.
+/// Execs ssh to run a command or an interactive shell on a machine. Returns only on error.
 ///
 /// # Errors
-/// The machine does not run, or ssh is not installed. Otherwise this does not return.
+/// The machine is not running, or ssh is not installed.
 pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabError> {
     check(&[SSH])?;
     let place = LabDir::open(directory)?;

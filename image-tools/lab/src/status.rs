@@ -17,7 +17,7 @@ use std::thread;
 #[serde(rename_all = "kebab-case")]
 pub enum State {
     Running,
-    /// The machine has a disk, but does not run.
+    /// The machine has a disk but is not running.
     Stopped,
     /// Left by an interrupted run; `up` completes it, `destroy` removes it.
     Half,
@@ -49,11 +49,11 @@ pub struct Row {
     /// The leader, as this machine reports it.
     pub leader: Option<String>,
     pub pid: Option<i32>,
-    /// Memory that it uses on this host, in bytes.
+    /// Memory usage on the host, in bytes.
     pub memory_bytes: u64,
 }
 
-/// Gets the state of the file's machines, and of others that were created.
+/// Returns the state of the machines in the config file and of any other machines in the lab.
 ///
 /// # Errors
 /// The lab's directory cannot be read.
@@ -80,7 +80,7 @@ pub fn collect(
     }
     all.retain(|(name, _)| names.is_empty() || names.contains(name));
     let place = place.as_ref();
-    // Query in parallel, because an unresponsive machine takes until the timeout.
+    // Query in parallel, because an unresponsive machine blocks until the timeout.
     Ok(thread::scope(|scope| {
         let rows =
             all.into_iter().map(|(name, machine)| scope.spawn(move || row(place, name, machine)));

@@ -1,7 +1,7 @@
 //! Starts machines, in any order and while others are running.
 //!
-//! An error or interruption rolls back this run's changes; machines that were already running and
-//! existing disks are kept. Machines that this run is already waiting for are also kept, because
+//! An error or interruption rolls back this run's changes, but leaves existing disks and machines
+//! that were already running. Machines that this run is already waiting for also stay up, because
 //! they may have become masters that an existing cluster needs for quorum.
 
 use super::accel::{Accel, AccelMode};
@@ -28,7 +28,7 @@ pub struct UpOptions {
     pub config: PathBuf,
     /// The lab's directory.
     pub directory: PathBuf,
-    /// Names of machines; if empty, all.
+    /// The machines to start, or all machines if empty.
     pub names: Vec<String>,
     /// The image for new machines; `None` uses the lab's latest.
     pub image: Option<PathBuf>,
@@ -39,28 +39,28 @@ pub struct UpOptions {
     pub timeout: Duration,
 }
 
-/// The changes of this run.
+/// The changes made by this run, tracked for rollback.
 #[derive(Default)]
 struct RunChanges {
-    /// Whether it has created the lab.
+    /// Whether this run created the lab.
     lab: bool,
-    /// The machines that it started, and whether it created them.
+    /// Each machine that this run started, and whether this run also created it.
     machines: Vec<(Machine, bool)>,
 }
 
 impl RunChanges {
-    /// Returns whether all machines of the lab are from this run.
+    /// Returns whether this run created the lab and all of its machines.
     fn is_all_of(&self, place: &LabDir) -> Result<bool, LabError> {
         let ours = |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
         Ok(self.lab && place.machines()?.iter().all(|(name, _)| ours(name)))
     }
 }
 
-/// Starts machines and waits for them.
+/// Starts machines and waits for them to join the cluster.
 ///
 /// # Errors
-/// The file or the arguments are wrong, this host lacks something, the run was interrupted, or a
-/// node did not answer in time.
+/// The config file or arguments are invalid, the host lacks a prerequisite, the run was
+/// interrupted, or a node did not respond in time.
 pub fn up(order: &UpOptions) -> Result<(), LabError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(LabError::refused(
@@ -83,7 +83,7 @@ pub fn up(order: &UpOptions) -> Result<(), LabError> {
     if let Err(error) = started {
         return Err(roll_back(place, &alone, &begun, error));
     }
-    // While this waits, other processes may add machines.
+    // Release the lock, so that other processes can add machines during the wait.
     drop(alone);
     if order.timeout.is_zero() {
         return Ok(());
@@ -165,7 +165,7 @@ fn newest_token(
     progress: &Progress,
 ) -> Result<Option<String>, LabError> {
     match ssh::token(place, order.timeout, interrupt, progress) {
-        // Without waiting, machines may be started while the first master is still starting.
+        // With `--wait 0`, machines may be started while the first master is still booting.
         Err(LabError::Unresponsive(why)) if order.timeout.is_zero() => {
             progress.println(&format!("{why}; new machines use the last known token"));
             Ok(None)

@@ -17,7 +17,7 @@ const LINES: usize = 12;
 
 /// The machines to wait for.
 pub struct Waiting<'w> {
-    /// All machines of the file.
+    /// All machines in the config file.
     pub all: &'w [Machine],
     pub started: &'w [Machine],
     pub place: &'w LabDir,

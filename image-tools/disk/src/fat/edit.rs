@@ -1,4 +1,4 @@
-//! Reads and replaces single files of an existing file system.
+//! Reads and replaces individual files in an existing file system.
 
 use super::entry::{self, DirEntry, ENTRY, Name};
 use super::{
@@ -6,26 +6,26 @@ use super::{
 };
 use std::io::{Read, Seek, SeekFrom, Write};
 
-/// Largest file that is read into memory, and largest directory, in bytes.
+/// Maximum size of a file or directory that is read into memory, in bytes.
 const READ_MAX: u64 = 64 << 20;
 
-/// A FAT32 file system somewhere in a disk or an image of one.
+/// A FAT32 file system at an offset in a disk or disk image.
 pub struct Editor<D> {
     disk: D,
     start: u64,
     geometry: Geometry,
-    /// The first table, in the form that [`Editor::finish`] will write.
+    /// In-memory copy of the first FAT, which [`Editor::finish`] writes back.
     table: Vec<u32>,
 }
 
-/// A directory: its clusters, and their content.
+/// A directory's cluster chain and contents.
 struct Directory {
     clusters: Vec<u32>,
     bytes: Vec<u8>,
 }
 
 impl<D: Read + Write + Seek> Editor<D> {
-    /// Opens the file system that begins at `start`, in bytes.
+    /// Opens the file system at byte offset `start`.
     ///
     /// # Errors
     /// There is no FAT32 file system, or it cannot be read.
@@ -64,11 +64,11 @@ impl<D: Read + Write + Seek> Editor<D> {
         Ok(bytes)
     }
 
-    /// Writes a new file, or replaces one, in an existing directory.
+    /// Creates or replaces a file in an existing directory.
     ///
     /// # Errors
-    /// There is no such directory or no space, or reading or writing failed. The old file is kept
-    /// until the new one is written.
+    /// The directory does not exist, the file system is full, or I/O failed. The old file stays
+    /// intact until its replacement is written.
     pub fn write(&mut self, path: &str, bytes: &[u8]) -> Result<(), FatError> {
         let (mut directory, found) = self.find(path)?;
         if found.as_ref().is_some_and(|found| found.directory) {
@@ -99,7 +99,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         Ok(())
     }
 
-    /// Writes the tables, and returns the disk.
+    /// Writes the allocation tables and returns the disk.
     ///
     /// # Errors
     /// Writing failed.
@@ -111,14 +111,14 @@ impl<D: Read + Write + Seek> Editor<D> {
         }
         let used = self.table.iter().skip(FIRST_CLUSTER as usize);
         let free = used.filter(|entry| *entry & CLUSTER_BITS == 0).count() as u32;
-        // This sector only has hints, so its copy need not be changed.
+        // FSInfo only holds hints, so its backup does not need updating.
         self.seek(FSINFO_SECTORS[0] * SECTOR as u64)?;
         self.disk.write_all(&super::fsinfo_sector(free, u32::MAX))?;
         self.disk.flush()?;
         Ok(self.disk)
     }
 
-    /// Returns the directory of a path, and the file in it.
+    /// Returns a path's parent directory and, if the file exists, its entry.
     fn find(&mut self, path: &str) -> Result<(Directory, Option<DirEntry>), FatError> {
         let mut directory = self.directory(FIRST_CLUSTER)?;
         let mut parts = path.split('/').peekable();

@@ -11,13 +11,13 @@ pub const LONG: u8 = 0x0f;
 const REMOVED: u8 = 0xe5;
 /// The first date that FAT can store, 1980-01-01.
 const DATE: u16 = 1 << 5 | 1;
-/// UTF-16 units of a name that one long entry holds, and their positions.
+/// Number of UTF-16 code units in a long-name entry. `LONG_PLACES` gives their offsets.
 const LONG_UNITS: usize = 13;
 const LONG_PLACES: [(usize, usize); 3] = [(1, 5), (14, 6), (28, 2)];
 const LAST_LONG: u8 = 0x40;
-/// Longest name, in UTF-16 units.
+/// Maximum name length, in UTF-16 code units.
 const NAME_UNITS_MAX: usize = 255;
-/// Maximum number of names in a directory with the same beginning of their short forms.
+/// Maximum numeric suffix (`~N`) for short names that share a prefix.
 const NUMBER_MAX: u32 = 99_999;
 
 /// A name such as `bramble.toml`, and its short form.
@@ -28,7 +28,7 @@ pub struct Name {
 }
 
 impl Name {
-    /// Finds a short form that no other name in the directory has, and reserves it.
+    /// Generates a short name that is unique in the directory and adds it to `taken`.
     pub fn new(long: &str, taken: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
         let bad = || FatError::Name(long.into());
         let forbidden = |c: char| c.is_control() || "\"*/:<>?\\|".contains(c);
@@ -56,8 +56,8 @@ impl Name {
         Ok(Name { long: long.into(), short })
     }
 
-    /// Returns the directory entries for this name: the long form, if it differs, then the short
-    /// one.
+    /// Returns the directory entries for this name: long-name entries if needed, then the short
+    /// entry.
     pub fn entries(&self, directory: bool, cluster: u32, bytes: u32) -> Vec<u8> {
         let mut entries = Vec::new();
         if display_name(&self.short) != self.long {
@@ -79,7 +79,7 @@ impl Name {
     }
 }
 
-/// Replaces characters that a short name cannot have by `_`, and removes dots and spaces.
+/// Replaces characters that are invalid in a short name with `_`, and removes dots and spaces.
 fn short_part(text: &str) -> String {
     let kept = text.chars().filter(|c| *c != '.' && *c != ' ');
     let allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'()-@^_`{}~".contains(c);
@@ -97,7 +97,7 @@ fn join(stem: &str, extension: &str) -> [u8; 11] {
     short
 }
 
-/// A short name with its dot.
+/// Formats a short name as `NAME.EXT`.
 fn display_name(short: &[u8; 11]) -> String {
     let part = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_string();
     let (stem, extension) = (part(&short[..8]), part(&short[8..]));
@@ -146,12 +146,12 @@ pub struct DirEntry {
     pub directory: bool,
     pub cluster: u32,
     pub bytes: u32,
-    /// Position of its short entry in the directory.
+    /// Index of the short entry in the directory.
     pub place: usize,
 }
 
-/// Reads a directory. A long form that does not belong to its short one is ignored, as in other
-/// systems.
+/// Parses a directory. Like other implementations, it ignores a long name whose checksum does not
+/// match the short entry.
 pub fn read(directory: &[u8]) -> Vec<DirEntry> {
     let mut found = Vec::new();
     let mut long: Vec<&[u8]> = Vec::new();

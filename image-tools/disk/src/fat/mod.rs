@@ -22,11 +22,11 @@ const FSINFO_SECTORS: [u64; 2] = [1, 7];
 /// End-of-chain marker. Every value from `END_FROM` upwards also ends a chain.
 const END: u32 = 0x0fff_ffff;
 const END_FROM: u32 = 0x0fff_fff8;
-/// The bits of a table entry that are a cluster's number.
+/// Mask for the cluster number in a FAT entry.
 const CLUSTER_BITS: u32 = 0x0fff_ffff;
-/// The first cluster, which is that of the root directory.
+/// The first data cluster, which holds the root directory.
 const FIRST_CLUSTER: u32 = 2;
-/// With fewer clusters, drivers take the file system for FAT16.
+/// Drivers treat a file system with fewer clusters as FAT16.
 const CLUSTERS_MIN: u64 = 65_525;
 
 #[derive(Debug, Error)]
@@ -54,9 +54,9 @@ pub enum FatError {
 struct Geometry {
     /// Size of the file system, in sectors.
     sectors: u32,
-    /// Before the first table, in sectors.
+    /// Number of reserved sectors before the first FAT.
     reserved: u32,
-    /// Size of one table, in sectors.
+    /// Size of one FAT, in sectors.
     table: u32,
     tables: u32,
     /// Size of a cluster, in sectors.
@@ -64,16 +64,16 @@ struct Geometry {
 }
 
 impl Geometry {
-    /// Computes a new file system: clusters as large as FAT32 allows, up to 4 KiB, which begin at
-    /// multiples of their size.
+    /// Computes the geometry of a new file system. Clusters are as large as FAT32 allows, up to 4
+    /// KiB, and aligned to their size.
     fn new(bytes: u64) -> Result<Geometry, FatError> {
         const CLUSTER_SECTORS: [u32; 4] = [8, 4, 2, 1];
         const ALIGN: u32 = 8;
         const RESERVED_MIN: u32 = 32;
         let sectors = u32::try_from(bytes / SECTOR as u64).map_err(|_| FatError::Small(bytes))?;
         for cluster in CLUSTER_SECTORS {
-            // The table is computed as if its own sectors were data, so it may be a little too
-            // large.
+            // The FAT is sized as if its own sectors were data, so it may be slightly larger than
+            // needed.
             let entries = u64::from(sectors / cluster) + u64::from(FIRST_CLUSTER);
             let table = (entries * 4).div_ceil(SECTOR as u64) as u32;
             let meta = (RESERVED_MIN + 2 * table).next_multiple_of(ALIGN);
@@ -86,7 +86,7 @@ impl Geometry {
         Err(FatError::Small(bytes))
     }
 
-    /// Reads the geometry from the first sector.
+    /// Parses the geometry from the boot sector.
     fn parse(sector: &[u8; SECTOR]) -> Result<Geometry, FatError> {
         let half = |at: usize| u32::from(u16::from_le_bytes([sector[at], sector[at + 1]]));
         let whole = |at: usize| half(at) | half(at + 2) << 16;
@@ -110,7 +110,7 @@ impl Geometry {
         }
     }
 
-    /// First sector of the clusters.
+    /// Returns the first sector of the data region.
     fn data(&self) -> u32 {
         self.tables.saturating_mul(self.table).saturating_add(self.reserved)
     }
@@ -123,13 +123,13 @@ impl Geometry {
         u64::from(self.cluster) * SECTOR as u64
     }
 
-    /// Returns the position of a cluster, in bytes.
+    /// Returns the byte offset of a cluster.
     fn position(&self, cluster: u32) -> u64 {
         u64::from(self.data()) * SECTOR as u64
             + u64::from(cluster - FIRST_CLUSTER) * self.cluster_bytes()
     }
 
-    /// Returns the position of a table, in bytes.
+    /// Returns the byte offset of a FAT copy.
     fn table_position(&self, number: u32) -> u64 {
         (u64::from(self.reserved) + u64::from(number) * u64::from(self.table)) * SECTOR as u64
     }

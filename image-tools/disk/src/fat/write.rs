@@ -35,7 +35,7 @@ impl Content {
 /// The size of a file system that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VolumeSize {
-    /// From its start to the end of the last used cluster, in bytes.
+    /// Bytes from the start of the file system to the end of the last used cluster.
     pub used: u64,
     /// Size of the file system, in bytes.
     pub bytes: u64,
@@ -48,7 +48,7 @@ pub struct Volume {
     files: BTreeMap<String, Content>,
 }
 
-/// A directory or file, with its position.
+/// A file or directory with its allocated first cluster.
 struct AllocatedEntry<'a> {
     name: Name,
     cluster: u32,
@@ -67,7 +67,7 @@ impl Volume {
         Self { label: label.into(), files: BTreeMap::new() }
     }
 
-    /// Adds a file at `path`; its directories are created too.
+    /// Adds a file at `path`, creating parent directories as needed.
     pub fn add(&mut self, path: &str, content: Content) {
         self.files.insert(path.into(), content);
     }
@@ -77,10 +77,11 @@ impl Volume {
         self.files.iter().map(|(path, content)| (path.as_str(), content))
     }
 
-    /// Writes a file system of `bytes`, from `disk`'s present position. Free space is not written.
+    /// Writes a file system of size `bytes` at the current position of `disk`. Free space is
+    /// skipped.
     ///
     /// # Errors
-    /// The files do not fit, a name is invalid, or reading or writing failed.
+    /// The files do not fit, a name is invalid, or I/O failed.
     pub fn write(
         &self,
         disk: &mut (impl Write + Seek),
@@ -118,7 +119,7 @@ impl Volume {
     }
 }
 
-/// Serial number of the volume, derived from its content, so that it is always the same.
+/// Derives the volume serial number from the label and file paths, so that builds are reproducible.
 fn serial(label: &str, files: &[(&str, &Content)]) -> u32 {
     let names = files.iter().flat_map(|(path, _)| path.bytes());
     // FNV-1a.
@@ -138,7 +139,7 @@ fn allocate(next: &mut u32, bytes: u64, geometry: &Geometry) -> u32 {
     first
 }
 
-/// The content of a directory: its files, and its directories with everything below them.
+/// Maps each child of a directory to the files at or below that child.
 type Children<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a Content)>>;
 
 fn children<'a>(within: &str, files: &[(&'a str, &'a Content)]) -> Children<'a> {
@@ -250,7 +251,7 @@ impl<D: Write + Seek> Writer<'_, D> {
             let announced = one.bytes;
             return Err(FatError::Changed { path: path.into(), announced, found });
         }
-        // Fill the cluster with zeros: an image must not contain earlier data of the disk.
+        // Zero the rest of the cluster, so that stale disk data cannot leak into the image.
         let rest = found.next_multiple_of(self.geometry.cluster_bytes()) - found;
         self.disk.write_all(&vec![0; rest as usize])?;
         self.chain(one.cluster, one.bytes);

@@ -1,4 +1,4 @@
-//! Finds out whether a disk, or a file used as one, is in use, so that no data is overwritten.
+//! Detects whether a disk or disk image file is in use, to avoid overwriting data.
 
 use crate::board::Board;
 use crate::error::{DiskError, ErrorContext, failed_to};
@@ -7,13 +7,13 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// The kernel's list of disks.
+/// The sysfs directory that lists block devices.
 pub const BLOCK_DEVICES: &str = "/sys/class/block";
 
-/// Refuses a file that is not an emulator's card, or is in use as a disk.
+/// Rejects a file that is neither blank nor a raw node image, or that backs a loop device.
 ///
 /// # Errors
-/// The file is refused.
+/// The file must not be overwritten.
 pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
     let Ok(mut file) = File::open(path) else { return Ok(()) };
     let mut first = Vec::new();
@@ -44,10 +44,10 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Refuses a partition, and a disk of which any part is in use.
+/// Rejects a partition, or a disk that is wholly or partly in use.
 ///
 /// # Errors
-/// The disk is refused.
+/// The device must not be overwritten.
 pub fn reject_if_in_use(path: &Path) -> Result<(), DiskError> {
     let path = path.canonicalize().with_context(failed_to("resolve", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -76,8 +76,7 @@ pub fn in_use_reason(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Opt
         let number = read(part.join("dev"));
         let mut mounted = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
         let mounted = mounted.find(|words| {
-            // Some file systems have a device number of their own; then the mount's source names
-            // the disk.
+            // Some file systems report their own device number, so also match on the mount source.
             let source = words.iter().skip_while(|word| **word != "-").nth(2);
             words.get(2).is_some_and(|word| **word == number && !number.is_empty())
                 || source.is_some_and(|source| *source == format!("/dev/{part_name}"))

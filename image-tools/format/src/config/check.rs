@@ -69,7 +69,7 @@ pub fn country(text: &str) -> Result<String, FormatHint> {
     }
 }
 
-/// The codes of ISO 3166.
+/// ISO 3166 country codes.
 const COUNTRIES: &str = "\
     AD AE AF AG AI AL AM AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ \
     BR BS BT BV BW BY BZ CA CC CD CF CG CH CI CK CL CM CN CO CR CU CV CW CX CY CZ DE DJ DK DM \
@@ -94,7 +94,7 @@ pub fn address(text: &str) -> Result<(Ipv4Addr, u8), FormatHint> {
     let (address, prefix) = text.split_once('/').ok_or(FORM)?;
     let address = host(address).ok_or(FORM)?;
     let prefix: u8 = prefix.parse().ok().filter(|prefix| (1..=32).contains(prefix)).ok_or(FORM)?;
-    // In networks of one or two addresses, all belong to hosts (RFC 3021).
+    // In /31 and /32 networks, every address is a host address (RFC 3021).
     if prefix < 31 && [network(address, prefix), broadcast(address, prefix)].contains(&address) {
         return Err("use a host address, not the network or broadcast address");
     }
@@ -124,7 +124,7 @@ pub fn gateway(text: &str) -> Result<Ipv4Addr, FormatHint> {
 
 fn host(text: &str) -> Option<Ipv4Addr> {
     let address: Ipv4Addr = text.parse().ok()?;
-    // No host has an address that starts with 0, or with 224 or more (RFC 1122, 5771, 1112).
+    // A host address cannot have a first octet of 0, or of 224 or above (RFC 1122, 5771, 1112).
     let host = (1..224).contains(&address.octets()[0]) && !address.is_loopback();
     host.then_some(address)
 }
@@ -135,7 +135,7 @@ pub fn resolver(text: &str) -> Result<IpAddr, FormatHint> {
     address.ok_or("use IP addresses, for example [\"192.168.1.1\"]")
 }
 
-/// One line in the form of authorized_keys, without options.
+/// Validates one `authorized_keys` line without options.
 pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint =
         "use public keys as in id_ed25519.pub, for example \"ssh-ed25519 AAAA... me\"";
@@ -154,10 +154,10 @@ pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
     fits.then(|| text.trim().to_string()).ok_or(FORM)
 }
 
-/// Returns the certificates of a PEM text and drops everything else, such as a private key.
+/// Extracts the certificates from PEM text and drops everything else, such as a private key.
 ///
 /// # Errors
-/// The text holds no certificate, or a damaged one.
+/// The text has no certificate, or a certificate is corrupt.
 pub fn ca_certificates(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
          END line; `openssl x509 -inform der` converts a binary one";
@@ -174,8 +174,8 @@ pub fn ca_certificates(text: &str) -> Result<String, FormatHint> {
     if pem.is_empty() { Err(FORM) } else { Ok(pem) }
 }
 
-/// Returns whether a base64 text is one DER sequence of the length in its header. This detects a
-/// lost line.
+/// Returns whether base64 text decodes to one DER sequence whose length matches its header. This
+/// detects a missing line.
 fn is_complete_der(base64: &str) -> bool {
     const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits: Option<Vec<usize>> =

@@ -6,16 +6,16 @@ use toml::de::{DeTable, DeValue};
 
 /// Limits the reported warnings, because an unrelated file would flood the console.
 const WARNINGS_MAX: usize = 20;
-/// Maximum number of bytes of a file that are read.
+/// Maximum file size, in bytes. A larger file is ignored.
 const TEXT_MAX: usize = 64 << 10;
-/// Maximum number of characters of an invalid line that are shown.
+/// Maximum number of characters to show from an invalid line.
 const SHOWN_MAX: usize = 60;
 /// Maximum edit distance for suggesting a known key in place of an unknown one.
 const TYPO_DISTANCE_MAX: usize = 2;
 
-/// A value, and its position.
+/// A TOML value with its key and byte offset.
 pub struct Value<'a> {
-    /// With the name of its table: `network.address`.
+    /// The dotted key, such as `network.address`.
     name: String,
     at: usize,
     value: DeValue<'a>,
@@ -27,7 +27,7 @@ impl Value<'_> {
     }
 }
 
-/// Reads one file.
+/// Reads the values of one file and collects warnings.
 pub struct Reader<'a> {
     text: &'a str,
     complaints: Vec<ConfigWarning>,
@@ -92,7 +92,7 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads a valid TOML text; `complaints` has what was removed from it.
+    /// Creates a reader for valid TOML. `complaints` holds the warnings from [`repair`].
     pub fn new(text: &'a str, complaints: Vec<ConfigWarning>) -> Self {
         Self { text, complaints }
     }
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         found.map_err(|form| self.reject_value(value, form)).ok()
     }
 
-    /// As [`Self::text`], for a value that must not be shown.
+    /// Like [`Self::text`], but omits the value from warnings.
     pub fn secret<T>(
         &mut self,
         value: &Value<'_>,
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
         good
     }
 
-    /// Returns the value of an attribute, which may be a number too.
+    /// Returns an attribute's value as a string. Integers and booleans are also accepted.
     pub fn attribute(&mut self, name: &str, value: &Value<'_>) -> Option<String> {
         if let Err(form) = check::attribute(name) {
             self.warn(value, format!("invalid attribute name {name:?}; {form}"));
@@ -186,7 +186,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A setting for bramble itself.
+    /// Validates and returns a setting in the `[bramble]` section.
     pub fn setting(&mut self, key: &str, value: &Value<'_>) -> Option<Setting> {
         let elsewhere = match key {
             "data-dir" | "run-dir" => Some("cannot be changed on a node image"),
@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
         self.push(value.at, text);
     }
 
-    /// Reports a mistake at the first use of a key.
+    /// Reports a warning at the first occurrence of a key.
     pub fn warn_at_key(&mut self, key: &str, text: String) {
         let at = self.text.find(key).unwrap_or(0);
         self.push(at, text);
@@ -249,7 +249,7 @@ impl<'a> Reader<'a> {
             DeValue::Boolean(on) => on.to_string(),
             other => format!("a {}", other.type_str()),
         };
-        // The value may be most of a token, so it is not shown.
+        // An invalid token may still contain most of the secret, so redact it.
         let written = if value.name == "token" { "not a token".into() } else { written };
         self.warn(value, format!("{} is {written}; {form}", value.name));
     }

@@ -1,7 +1,7 @@
-//! The program that busybox's udhcpc runs when a lease changes.
+//! The hook that busybox's udhcpc runs when a lease changes.
 //!
-//! It is this program under another name (`/run/dhcp-event`): so no shell is needed, and the state
-//! of all interfaces has one format, a file per interface in `/run/net`.
+//! The hook is this binary, invoked through the symlink `/run/dhcp-event`. This avoids a shell
+//! script and keeps the state of all interfaces in one format: a file per interface in `/run/net`.
 
 use super::super::console::{self, log};
 use super::super::tree::{RESOLV_CONF, write_file};
@@ -15,9 +15,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-/// The name under which udhcpc runs this program.
+/// The symlink through which udhcpc runs this binary.
 pub const EVENT: &str = "/run/dhcp-event";
-/// Metrics of default routes: a cable is preferred to Wi-Fi.
+/// Default route metrics. Ethernet is preferred over Wi-Fi.
 pub const METRIC_WIRED: u32 = 100;
 pub const METRIC_WIFI: u32 = 200;
 
@@ -73,13 +73,13 @@ fn resolv_conf(leases: &[(String, Lease)]) -> String {
     servers.iter().take(3).map(|server| format!("nameserver {server}\n")).collect()
 }
 
-/// Returns the command that gets and renews an interface's lease.
+/// Returns the udhcpc command that obtains and renews an interface's lease.
 pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     if !Path::new(EVENT).exists() {
         let _ = std::os::unix::fs::symlink(ROOT_INIT, EVENT);
     }
     let name = format!("hostname:{hostname}");
-    // Six requests in twelve seconds, a pause of twenty, then again, without end.
+    // Send six requests in 12 seconds, pause for 20 seconds, and repeat forever.
     let words = [
         BUSYBOX, "udhcpc", "-f", "-i", interface, "-s", EVENT, "-x", &name, "-t", "6", "-T", "2",
         "-A", "20", "-O", "ntpsrv",
@@ -87,11 +87,12 @@ pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     words.map(String::from).to_vec()
 }
 
-/// Runs as udhcpc's script: `event` is the first argument, the rest is in the environment.
+/// Handles a udhcpc event. `event` is the hook's first argument, and the lease is in the
+/// environment.
 pub fn event(event: &str) -> i32 {
     let variable = |name: &str| std::env::var(name).ok();
     let Some(interface) = variable("interface") else { return 1 };
-    // udhcpc's own output is not shown anywhere.
+    // Log to the console directly, because udhcpc's output is discarded.
     console::open();
     let changed = match event {
         "deconfig" => netlink::up(&interface),
@@ -102,7 +103,7 @@ pub fn event(event: &str) -> i32 {
     if let Err(error) = changed {
         log(&format!("{interface}: {event}: {error}"));
     }
-    // PID 1 then reads the new state.
+    // Signal PID 1 to reload the network state.
     let _ = kill(Pid::from_raw(1), Signal::SIGHUP);
     0
 }
@@ -135,7 +136,7 @@ fn bound(interface: &str, lease: &Lease) -> io::Result<()> {
     Ok(())
 }
 
-/// Changes an interface from one state to another.
+/// Reconfigures an interface from the `before` lease to the new lease.
 pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
     if let Some((old, prefix)) = before.address
         && before.address != lease.address
@@ -154,7 +155,7 @@ pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
 }
 
 fn failed(interface: &str) -> io::Result<()> {
-    // If a lease cannot be renewed, it has ended; another machine may have the address by now.
+    // A lease that cannot be renewed has expired, and another host may have the address by now.
     let before = Lease::read(interface);
     if before.own || !super::has_carrier(interface) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! IPv4 addresses without a server (RFC 3927), so that nodes on a network without DHCP find each
-//! other.
+//! IPv4 link-local addresses (RFC 3927), which let nodes reach each other on a network without
+//! DHCP.
 
 use super::super::console::log;
 use super::super::sys;
@@ -20,16 +20,16 @@ const PROBES: usize = 3;
 const PROBE_WAIT: Duration = Duration::from_millis(300);
 const ARP_BYTES: usize = 42;
 
-/// Finds an address that no machine uses, and gives it to the interface.
+/// Finds an unused link-local address and assigns it to the interface.
 ///
 /// # Errors
-/// The interface cannot be used or changed.
+/// The interface is unavailable or cannot be configured.
 pub fn assign(interface: &str) -> io::Result<Ipv4Addr> {
     let card = fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
     let card = bramble_image_format::name::parse_mac(&card).unwrap_or_default();
     let index = netlink::index(interface)?;
     let free = (0..TRIES_MAX).map(|n| candidate(card, n)).find(|address| {
-        // If the check fails, the address is used.
+        // If probing fails, assume that the address is free.
         !is_taken(index, card, *address).unwrap_or(false)
     });
     let address = free.unwrap_or_else(|| candidate(card, TRIES_MAX));
@@ -67,7 +67,7 @@ fn is_taken(index: u32, card: [u8; 6], address: Ipv4Addr) -> io::Result<bool> {
     Ok(false)
 }
 
-/// An ARP request for an address, without a sender address (RFC 5227).
+/// Builds an ARP probe, which is a request with no sender IP address (RFC 5227).
 fn probe(card: [u8; 6], address: Ipv4Addr) -> [u8; ARP_BYTES] {
     let mut frame = [0; ARP_BYTES];
     frame[..6].fill(0xff);

@@ -17,7 +17,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Directory with the state of each interface in a file.
+/// Directory with one state file per interface.
 pub const STATE_DIR: &str = "/run/net";
 /// A Wi-Fi interface that is not connected after this time is reported to the user.
 const WIFI_CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
@@ -173,7 +173,7 @@ fn carrier_changes(interface: &str) -> u64 {
     fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok()).unwrap_or_default()
 }
 
-/// Returns the node's addresses in the form for users: `192.168.1.5 (eth0)`.
+/// Returns the name and IPv4 address of each interface that has an address.
 pub fn addresses() -> Vec<(String, Ipv4Addr)> {
     let with = |(name, lease): (String, Lease)| lease.address.map(|(address, _)| (name, address));
     Lease::all().into_iter().filter_map(with).collect()

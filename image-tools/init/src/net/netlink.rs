@@ -1,4 +1,4 @@
-//! Changes interfaces, addresses and routes through the kernel's netlink.
+//! Configures interfaces, addresses and routes over netlink.
 
 use super::super::sys;
 use nix::sys::socket::{MsgFlags, recv, send};
@@ -30,7 +30,7 @@ const RT_SCOPE_UNIVERSE: u8 = 0;
 const RT_SCOPE_LINK: u8 = 253;
 const RTN_UNICAST: u8 = 1;
 
-/// Returns the kernel's number of an interface.
+/// Returns an interface's kernel index.
 pub fn index(interface: &str) -> io::Result<u32> {
     let path = format!("/sys/class/net/{interface}/ifindex");
     fs::read_to_string(path)?.trim().parse().map_err(io::Error::other)
@@ -54,7 +54,7 @@ pub fn add_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result
     request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &body)
 }
 
-/// Removes an address from an interface. If the interface does not have it, that is no error.
+/// Removes an address from an interface. Succeeds if the address is already absent.
 pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
     match request(RTM_DELADDR, 0, &address_body(interface, address, prefix)?) {
         Err(error) if error.raw_os_error() == Some(libc::EADDRNOTAVAIL) => Ok(()),
@@ -62,7 +62,8 @@ pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Res
     }
 }
 
-/// Sets a default route through a gateway. With several, the one with the lowest metric is used.
+/// Sets a default route through a gateway. The kernel uses the default route with the lowest
+/// metric.
 pub fn default_route(interface: &str, gateway: Ipv4Addr, metric: u32) -> io::Result<()> {
     let kinds = [RT_TABLE_MAIN, RTPROT_BOOT, RT_SCOPE_UNIVERSE, RTN_UNICAST];
     let mut body = vec![libc::AF_INET as u8, 0, 0, 0];
@@ -90,7 +91,7 @@ fn attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
     body.resize(body.len().next_multiple_of(4), 0);
 }
 
-/// Sends a request, and waits for the kernel's answer.
+/// Sends a request and waits for the kernel's acknowledgement.
 fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
     let socket: OwnedFd = sys::netlink(libc::NETLINK_ROUTE, 0)?;
     let mut message = Vec::with_capacity(HEADER_BYTES + body.len());
@@ -127,8 +128,8 @@ mod tests {
     #[test]
     fn the_kernel_understands_and_refuses() {
         assert_eq!(index("lo").unwrap(), 1);
-        // Removing a missing address is no error. Without CAP_NET_ADMIN the kernel refuses before
-        // it checks the address.
+        // Removing a missing address succeeds. Without CAP_NET_ADMIN, the kernel returns EPERM
+        // before it checks the address.
         match remove_address("lo", Ipv4Addr::new(127, 99, 99, 99), 32) {
             Ok(()) => {}
             Err(error) => assert_eq!(error.raw_os_error(), Some(libc::EPERM), "{error}"),

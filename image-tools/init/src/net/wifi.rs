@@ -7,7 +7,7 @@ use std::path::Path;
 const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 const CONFIG: &str = "/run/wpa_supplicant.conf";
 
-/// Returns the command that keeps an interface connected, or why that is impossible.
+/// Returns the wpa_supplicant command for an interface, or the reason that Wi-Fi is unavailable.
 pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
     if !Path::new(SUPPLICANT).exists() {
         return Err("Wi-Fi is unavailable: this image was built without wpa_supplicant".into());
@@ -25,12 +25,12 @@ pub fn disable_power_saving(interface: &str) -> Vec<String> {
 
 fn config(wifi: &Wifi) -> String {
     let country = wifi.country.as_ref().map(|code| format!("country={code}\n"));
-    // In hexadecimal digits, so that no character needs quoting.
+    // Hex-encode the SSID, so that no character needs quoting.
     let ssid = super::super::identity::hex(wifi.ssid.as_bytes());
     let key = match &wifi.password {
         None => "key_mgmt=NONE".to_string(),
-        // A key is written without quotes, a passphrase with them; it ends at the line's last
-        // quote.
+        // A raw key is unquoted and a passphrase is quoted. The passphrase needs no escaping,
+        // because it extends to the last quote on the line.
         Some(key) if key.len() == 64 => format!("psk={key}"),
         Some(phrase) => format!("psk=\"{phrase}\""),
     };

@@ -50,7 +50,7 @@ impl Node {
         let _ = asked.reply.send(reply);
     }
 
-    /// Writes the spare slot on a thread of its own, because a card may be slow.
+    /// Writes the spare slot on a background thread, because SD cards can be slow.
     fn stage(&mut self, path: PathBuf, asked: PendingRequest) {
         if let Err(error) = self.slots.free_spare() {
             let _ = asked.reply.send(Reply::Refused(error_chain(&error)));
@@ -61,8 +61,8 @@ impl Node {
         staging.store(true, Ordering::SeqCst);
         let reply = asked.reply.clone();
         let write = move || {
-            // With normal priority, writing would delay bramble, and the cluster could lose a busy
-            // node.
+            // At normal priority, the write would slow bramble down, and a busy node could become
+            // unreachable.
             if let Err(error) = sys::lower_priority() {
                 log(&format!("failed to lower the priority of the update writer: {error}"));
             }

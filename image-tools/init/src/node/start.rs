@@ -31,7 +31,7 @@ const SIGNALS: [Signal; 6] = [
     Signal::SIGUSR1,
     Signal::SIGUSR2,
 ];
-/// Kernel argument with which bramble's whole log is shown on the console.
+/// Kernel argument that sends bramble's full log to the console.
 const LOG_ARGUMENT: &str = "bramble.log";
 const MOVED: &str = "this card was last used in another machine. If it is a clone, reflash it: the cluster \
      treats two nodes with the same key as one";
@@ -55,8 +55,8 @@ impl Node {
         };
         entropy::gather();
         clock::restore();
-        // Listen before searching for devices, so that none is missed: a card behind USB may appear
-        // meanwhile.
+        // Subscribe to uevents before scanning for devices, so that none are missed. A USB network
+        // adapter may appear during the scan.
         let events = Events::listen().map_err(|error| log(&format!("uevents: {error}"))).ok();
         let mut modules = Modules::open();
         modules.coldplug();
@@ -130,7 +130,8 @@ fn log_is_shown() -> bool {
     argument(&arguments, LOG_ARGUMENT) == Some("console")
 }
 
-/// Blocks the signals in this and all later threads, so that the main loop gets them.
+/// Blocks the signals in this thread and all threads spawned later, so that the main loop receives
+/// them through the signalfd.
 fn take_signals() -> io::Result<SignalFd> {
     let mut mask = SigSet::empty();
     for signal in SIGNALS {
