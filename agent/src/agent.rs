@@ -33,7 +33,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// File of the run directory with the id of the node whose tasks are in it.
+/// Name of the file in the run directory that holds the ID of the node that owns the directory.
 const OWNER_FILE: &str = "node";
 
 /// Maximum interval between garbage collections of unused image content.
@@ -113,18 +113,18 @@ impl AgentHandle {
         self.meter.measure().await
     }
 
-    /// Stops every task with its grace period and waits for all; no task is started after that. The
-    /// tasks end as killed ("node went down"). The assignments stay: when the node comes back, the
-    /// cluster replaces the tasks without delay.
+    /// Stops every task with its grace period, waits for all to exit, and starts no new ones. The
+    /// tasks are reported as killed ("node went down"). Their assignments are retained, so the
+    /// cluster replaces them without delay when the node returns.
     ///
     /// # Errors
-    /// When the agent no longer runs, or its network cannot be removed.
+    /// The agent is no longer running, or its network cannot be removed.
     pub async fn stop_all(&self) -> Result<(), AgentError> {
         self.reconciling.stop_all().await?;
         self.network.close().await.map(drop).map_err(AgentError::CloseNetwork)
     }
 
-    /// The certificate for the API of this node, if the leader has sent one.
+    /// Returns this node's API certificate, if the leader has sent one.
     pub fn api_certificate(&self) -> Option<Secret> {
         self.gateway.api_certificate()
     }
@@ -139,36 +139,36 @@ impl AgentHandle {
         self.peers.serve(link).await;
     }
 
-    /// Every task assigned to this agent, as recorded on this node.
+    /// Returns every task assigned to this agent, as recorded on this node.
     ///
     /// # Errors
-    /// When the agent no longer runs.
+    /// The agent is no longer running.
     pub async fn tasks(&self) -> Result<Vec<LocalTask>, AgentError> {
         Ok(self.reconciling.tasks().await?)
     }
 
-    /// The addresses of this node's tasks, as last reported to a leader.
+    /// Returns the addresses of this node's tasks, as last reported to a leader.
     pub fn reach(&self) -> AdvertisedAddress {
         self.reach.borrow().clone()
     }
 
-    /// Counts the tasks that have not ended.
+    /// Returns the number of non-terminal tasks.
     pub fn running(&self) -> usize {
         self.reconciling.roster.active_count()
     }
 
-    /// Returns whether one of these tasks may run only while a master can be reached.
+    /// Returns whether any task holds a lease, and so may run only while a master is reachable.
     pub fn has_leases(&self) -> bool {
         self.reconciling.held.borrow().leased
     }
 }
 
 impl Agent {
-    /// Opens everything and takes over: adopts running tasks, reports ended ones, removes what
-    /// those left.
+    /// Initializes the agent's components and recovers its state: adopts running tasks, and reports
+    /// and cleans up exited tasks.
     ///
     /// # Errors
-    /// When a part cannot be opened, for example because another agent uses it.
+    /// A component cannot be opened, for example because another agent is using it.
     pub async fn open(config: AgentConfig, key: &NodeKey) -> Result<Agent, AgentError> {
         let node_id = &key.node_id();
         let data = config.data_dir.join("agent");
@@ -265,7 +265,7 @@ impl Agent {
         })
     }
 
-    /// A handle that can stop all tasks while the agent runs.
+    /// Returns a handle that can stop all tasks while the agent runs.
     pub fn handle(&self) -> AgentHandle {
         AgentHandle {
             reconciling: self.reconciling.clone(),
@@ -277,8 +277,8 @@ impl Agent {
         }
     }
 
-    /// Serves until `leave` is cancelled, with any leader and also without one. Images that this
-    /// node lacks are requested from other nodes over `links`.
+    /// Runs the agent until `leave` is cancelled, whether or not there is a leader. Missing images
+    /// are requested from other nodes over `links`.
     pub async fn serve(self, endpoint: Arc<Endpoint>, links: Arc<Links>, leave: CancellationToken) {
         let Agent {
             record: agent,
@@ -323,7 +323,7 @@ impl Agent {
             tokio::spawn(garbage_collect_images(streams.images.clone(), streams.runtime.clone()));
         let directory = Arc::clone(links.directory());
         streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));
-        // Set once: an agent serves once.
+        // Cannot already be set, because `serve` consumes the agent.
         let _ = streams.endpoint.set(endpoint.clone());
         let speaker = SessionContext {
             agent,
@@ -336,8 +336,8 @@ impl Agent {
             reach,
             gateway,
         };
-        // The session runs in a task of its own: its end must not delay the reconciler, nor the
-        // reverse.
+        // The session runs in its own async task, so that neither it nor the reconciler delays the
+        // other's shutdown.
         let session = tokio::spawn(session::maintain(endpoint, speaker, leave.clone()));
         self.reconciler.run(leave).await;
         if let Err(error) = session.await {
@@ -352,11 +352,11 @@ impl Agent {
         following.abort();
     }
 
-    /// Stops every task of a node whose agent does not run (`bramble down` after Ctrl-C). Returns
-    /// how many there were.
+    /// Stops every task on a node whose agent is not running (`bramble down` after Ctrl-C). Returns
+    /// the number of tasks stopped.
     ///
     /// # Errors
-    /// As [`Agent::open`] and [`AgentHandle::stop_all`].
+    /// See [`Agent::open`] and [`AgentHandle::stop_all`].
     pub async fn stop_all(config: AgentConfig, key: &NodeKey) -> Result<usize, AgentError> {
         let mut agent = Agent::open(config, key).await?;
         agent.reconciler.disable_starts();
@@ -394,7 +394,7 @@ async fn garbage_collect_images(images: Arc<Images>, runtime: Runtime) {
     }
 }
 
-/// Stops tasks whose devices were unplugged, also while the agent was not running.
+/// Stops tasks whose devices were unplugged, including devices removed while the agent was down.
 async fn follow_devices(
     mut hardware: watch::Receiver<Arc<Hardware>>,
     reconciling: ReconcilerHandle,
@@ -409,11 +409,11 @@ async fn follow_devices(
     }
 }
 
-/// Checks that a node may use a run directory. This agent would take the tasks of another node in
-/// it for unassigned ones, and stop them.
+/// Checks that a node may use a run directory. If the directory held another node's tasks, this
+/// agent would treat them as unassigned and stop them.
 ///
 /// # Errors
-/// The directory holds tasks of another node, or cannot be read.
+/// The directory holds another node's tasks, or cannot be read.
 pub fn check_run_dir(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError> {
     if let Ok(owner) = std::fs::read_to_string(run_dir.join(OWNER_FILE))
         && owner != node_id.as_str()
@@ -441,7 +441,7 @@ fn withheld(config: &AgentConfig) -> Withheld {
     Withheld { ports: config.own_ports.clone(), forbids }
 }
 
-/// This agent's record for the cluster, and whether memory limits are enforced.
+/// Returns the record that this agent registers with, and whether memory limits are enforced.
 fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool), AgentError> {
     let found = inventory::measure(&config.data_dir, &config.resources)?;
     let mut attributes = config.attributes.clone();

@@ -1,7 +1,7 @@
 //! Runs the checks of a running task, each at its own interval, and reports only changes.
 //!
 //! `core::health` tallies health check results, `target` resolves the address, `probe` runs one
-//! probe and `prober` schedules probes. A check never stops its task; it only returns that the task
+//! probe and `prober` schedules probes. A check never stops its task; it only signals that the task
 //! should be killed.
 
 mod probe;
@@ -26,28 +26,28 @@ const RESULTS_MAX: usize = 4;
 /// Check state to resume from when a task's checks start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCheckState {
-    /// Result of its health checks before the agent was restarted.
+    /// The task's health before the agent restarted.
     pub healthy: Option<bool>,
-    /// State of all its probes at that time.
+    /// The state of all probes before the agent restarted.
     pub probes: Option<ProbeReport>,
-    /// [`uptime_ms`] when the task began to run.
+    /// [`uptime_ms`] when the task started running.
     pub running_since_ms: u64,
 }
 
-/// Result of the checks of a task.
+/// An event produced by a task's checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckEvent {
     /// A result changed: the state of all probes, and the task's health (`None`: not known yet).
     Changed { healthy: Option<bool>, probes: ProbeReport },
-    /// A check has failed more often in a row than its definition allows.
+    /// A check has exceeded its maximum number of consecutive failures.
     Kill,
 }
 
-/// The checks of one task; they end when this is dropped.
+/// The running checks of one task. Dropping this value stops them.
 pub struct Checks {
     definitions: Vec<HealthCheck>,
     healths: Vec<CheckHealth>,
-    /// The state reported last.
+    /// The last reported state.
     reported: ProbeReport,
     running_since_ms: u64,
     results: mpsc::Receiver<ProbeResult>,
@@ -56,7 +56,7 @@ pub struct Checks {
 
 /// Runs commands in a task, for COMMAND checks.
 pub trait CommandRunner: Send + Sync + 'static {
-    /// Runs a shell line inside the task; returns its exit code, or why the line could not be run.
+    /// Runs a shell command inside the task. Returns its exit code, or why it could not be run.
     fn run_inside(
         &self,
         task_id: &bramble_core::model::TaskId,
@@ -65,7 +65,7 @@ pub trait CommandRunner: Send + Sync + 'static {
 }
 
 impl Checks {
-    /// Begins to probe every check of a running task.
+    /// Starts probing every check of a running task.
     pub fn begin<P: CommandRunner>(
         performer: Arc<P>,
         assignment: Arc<Assignment>,
@@ -110,20 +110,19 @@ impl Checks {
         }
     }
 
-    /// State of the probes at the last change.
+    /// Returns the state of the probes as of the last change.
     pub fn reported(&self) -> &ProbeReport {
         &self.reported
     }
 
-    /// Stops probing; `next` gives nothing more.
+    /// Stops probing. `next` yields no further events.
     pub fn end(&mut self) {
         self.probing.abort_all();
         self.results.close();
         while self.results.try_recv().is_ok() {}
     }
 
-    /// Waits for the next verdict; without checks, forever. The future may be dropped and called
-    /// again.
+    /// Waits for the next event. Never resolves if the task has no checks. Cancel-safe.
     pub async fn next(&mut self) -> CheckEvent {
         loop {
             let Some(found) = self.results.recv().await else {
@@ -158,7 +157,7 @@ impl Checks {
         turned.then(|| CheckEvent::Changed { healthy, probes: self.reported.clone() })
     }
 
-    /// Whether the state of a health check changed; `None` when its task is to be killed.
+    /// Returns whether the health check's state changed, or `None` if the task must be killed.
     fn count_health(&mut self, index: usize, outcome: Outcome, running_ms: u64) -> Option<bool> {
         let (health, check) = (self.healths[index], &self.definitions[index]);
         let observed = observe(health, check, running_ms, outcome.probed);
@@ -189,7 +188,7 @@ fn fresh(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
     }
 }
 
-/// A changed body alone is not reported: it may contain the time of day.
+/// Ignores a change to the body only, because the body may contain a timestamp.
 fn readiness_changed(told: &ReadinessResult, found: &ReadinessResult) -> bool {
     let status = |result: &ReadinessResult| result.last_response.as_ref().map(|r| r.status);
     told.ready != found.ready || status(told) != status(found)

@@ -20,23 +20,22 @@ pub enum ClockError {
 /// Not read from procfs, which some containers fake: a lease needs the clock that its timer uses.
 pub fn uptime_ms() -> u64 {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the kernel writes one timespec, which we own. CLOCK_BOOTTIME exists since Linux
+    // SAFETY: the kernel writes one timespec, which we own. CLOCK_BOOTTIME has existed since Linux
     // 2.6.39; without it the result is zero, which only lengthens grace periods.
     #[allow(unsafe_code)]
     let _known = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut now) };
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
 
-/// A descriptor that becomes readable at a given [`uptime_ms`], also when the host was asleep at
-/// that time.
+/// A timerfd that becomes readable at a given [`uptime_ms`], even if the host was suspended then.
 #[derive(Debug)]
 pub struct Alarm(OwnedFd);
 
 impl Alarm {
-    /// An alarm that is not set.
+    /// Creates a disarmed alarm.
     ///
     /// # Errors
-    /// The process has no free descriptor.
+    /// The process has run out of file descriptors.
     pub fn new() -> Result<Self, nix::Error> {
         let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
         // SAFETY: timerfd_create takes two integers and returns a new descriptor or -1.
@@ -48,9 +47,9 @@ impl Alarm {
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
-    /// Sets the alarm to a time and forgets any earlier one; `None` turns it off.
+    /// Arms the alarm, replacing any previous deadline. `None` disarms it.
     pub fn set(&self, at_ms: Option<u64>) {
-        // Zero would turn the alarm off; 1 ms after boot is past in any case.
+        // Zero would disarm the timer; 1 ms after boot is always in the past.
         let at_ms = at_ms.map_or(0, |at| at.max(1));
         let it_value = libc::timespec {
             tv_sec: (at_ms / 1000) as _,
@@ -58,8 +57,8 @@ impl Alarm {
         };
         let it_interval = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         let setting = libc::itimerspec { it_interval, it_value };
-        // SAFETY: reads one itimerspec; a null pointer asks for no old setting. The call fails only
-        // for a descriptor that is no timer or an invalid time.
+        // SAFETY: reads one itimerspec; the null pointer means the old setting is not returned. The
+        // call fails only if the descriptor is not a timer or the time is invalid.
         #[allow(unsafe_code)]
         let _set = unsafe {
             let fd = self.0.as_raw_fd();
@@ -74,10 +73,10 @@ impl AsFd for Alarm {
     }
 }
 
-/// The id that the kernel gave this boot.
+/// Returns the kernel's boot ID.
 ///
 /// # Errors
-/// When procfs cannot be read.
+/// procfs cannot be read.
 pub fn boot_id() -> Result<String, ClockError> {
     std::fs::read_to_string(BOOT_ID)
         .map(|text| text.trim().to_string())

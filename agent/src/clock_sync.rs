@@ -1,13 +1,13 @@
-//! Holds an HTTPS download until the system clock is set. A Raspberry Pi has no hardware clock, so
-//! every certificate appears to come from the future until NTP responds.
+//! Delays an HTTPS download until the system clock is set. A Raspberry Pi has no hardware clock, so
+//! every certificate appears not yet valid until NTP has synchronized.
 
 use bramble_core::model::Time;
 use bramble_protocol::timestamp;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Polls before the caller retries anyway: the certificate may have been replaced, and the master
-/// gives up on a task that reports no progress.
+/// Maximum number of polls before the caller retries anyway. The certificate may have been
+/// replaced, and the master gives up on a task that reports no progress.
 const POLLS_MAX: u32 = 30;
 
 /// Reports why `what` cannot be downloaded, then waits until the clock reaches `valid_from` (Unix

@@ -13,7 +13,7 @@ pub const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
 /// Clients that may query the node's DNS server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DnsAccess {
-    /// Other machines, too.
+    /// This host, its containers and other hosts on the network.
     #[default]
     Network,
     /// This host and its containers.
@@ -38,28 +38,28 @@ impl FromStr for DnsAccess {
 pub struct AgentConfig {
     /// Holds the state that must survive a reboot: ledger, sandboxes and images.
     pub data_dir: PathBuf,
-    /// Sockets and pids of executors: on tmpfs.
+    /// Holds the executors' sockets and PID files. Located on tmpfs.
     pub run_dir: PathBuf,
     /// The binary that provides the `executor DIR` and `exec-in DIR` subcommands.
     pub executable: PathBuf,
     /// The node's name.
     pub name: String,
-    /// Marathon's `host`, where the user has set it; otherwise the agent finds it.
+    /// Overrides Marathon's `host` field. If unset, the agent detects the address.
     pub advertise_host: Option<String>,
-    /// Ports of the node itself, which no task can have.
+    /// Ports used by the node itself, which are not offered to tasks.
     pub own_ports: Vec<u16>,
     pub attributes: BTreeMap<String, String>,
-    /// Resources that the user has set; the others are measured.
+    /// Resources set by the user. The rest are detected.
     pub resources: ResourceOverrides,
-    /// Absolute cgroup path below which every task gets its own.
+    /// Absolute path of the parent cgroup, under which each task gets its own cgroup.
     pub cgroup_parent: String,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
     /// Interface name of the containers' bridge.
     pub bridge: String,
-    /// `None`: the first subnet that overlaps with none in use.
+    /// The bridge subnet. `None` selects the first subnet that does not overlap with any in use.
     pub subnet: Option<Subnet>,
-    /// Registries that are used over http, besides those on this node.
+    /// Registries accessed over plain HTTP, in addition to registries on this node.
     pub insecure_registries: Vec<String>,
     /// Registry credentials in Docker's format.
     pub docker_config: Option<PathBuf>,

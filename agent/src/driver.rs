@@ -91,7 +91,7 @@ impl Container for ManagedContainer {
 
     async fn renew(&self, until_ms: u64) {
         if let Err(error) = self.handle.renew(until_ms).await {
-            // Without a renewal the container ends when its lease runs out.
+            // Without a renewal, the container is stopped when its lease expires.
             let error: &dyn Error = &error;
             tracing::debug!(task_id = %self.task_id, error, "failed to renew the executor's lease");
         }
@@ -117,7 +117,7 @@ impl Container for ManagedContainer {
         match self.handle.wait().await {
             ExecutorExit::Exited(record) => ContainerExit::Exited(record),
             ExecutorExit::ExecutorDied => {
-                // No process may continue after its task was reported as ended.
+                // No process may keep running after its task is reported as terminal.
                 clean_runtime(&self.runtime, &self.task_id).await;
                 ContainerExit::ExecutorDied
             }
@@ -143,8 +143,8 @@ impl CommandRunner for ContainerDriver {
         else {
             return Err("the command has no stdio pipes".into());
         };
-        // Standard input is closed, so that a check that reads it ends. Output is read and dropped,
-        // because a full pipe would block the check; errors in that do not change its exit code.
+        // Close stdin so that a check that reads it does not hang. Drain the output, because a full
+        // pipe would block the check. I/O errors here do not affect the exit code.
         let _ = stdin.shutdown().await;
         drop(stdin);
         let (mut nowhere, mut neither) = (tokio::io::sink(), tokio::io::sink());
@@ -158,7 +158,7 @@ impl CommandRunner for ContainerDriver {
 }
 
 impl Driver for ContainerDriver {
-    /// For an app one entry, for a pod one for each container, in the order of their definition.
+    /// One entry for an app, or one per container for a pod, in definition order.
     type Image = Vec<Option<ImageOnDisk>>;
     type Container = TaskContainers<ManagedContainer>;
 
@@ -232,7 +232,7 @@ impl Driver for ContainerDriver {
     async fn last_output(&self, task_id: &TaskId) -> String {
         let Ok(sandbox) = self.sandboxes.sandbox(task_id) else { return String::new() };
         let read = tokio::task::spawn_blocking(move || read_last_output(&sandbox)).await;
-        // If the output cannot be read, the end is reported without it.
+        // If the output cannot be read, the exit is reported without it.
         read.ok().and_then(Result::ok).unwrap_or_default()
     }
 
@@ -271,8 +271,8 @@ impl ContainerDriver {
         Ok(Some(had.map_err(|error| image_failure(&image.reference, error.reason()))?))
     }
 
-    /// The login that a task has fetched into its sandbox, as `docker login` writes it (in Marathon
-    /// the way to use registries with a password).
+    /// Returns the registry credentials that a task fetched into its sandbox, in `docker login`
+    /// format. This is how Marathon apps authenticate to private registries.
     fn fetched_login(&self, assignment: &Assignment) -> Option<Login> {
         if assignment.spec.fetch.is_empty() {
             return None;
@@ -334,7 +334,7 @@ impl ContainerDriver {
         })
     }
 
-    /// The devices of a task as they are on this node now.
+    /// Claims a task's devices and resolves them to their current device nodes.
     fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TerminalStatus> {
         let wanted = &assignment.spec.devices;
         let claimed = self.claims.claim(&assignment.task_id, wanted);
@@ -392,7 +392,7 @@ impl ContainerDriver {
         ManagedContainer { task_id, runtime, handle, network, ip: None, image_check, host_ports }
     }
 
-    /// Writes a container's address into its hosts file, if it has an address of its own.
+    /// Writes a container's IP address to its hosts file, if the container has its own address.
     fn with_address(
         &self,
         made: ManagedContainer,
@@ -437,7 +437,7 @@ impl ContainerDriver {
         Ok(attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip)
     }
 
-    /// Adds the address, which is known only now, to the hosts file of the container.
+    /// Adds the container's address to its hosts file. The address is not known at creation time.
     fn update_hosts_file(
         &self,
         task_id: &TaskId,
@@ -454,7 +454,7 @@ impl ContainerDriver {
         if named == hosts {
             return Ok(());
         }
-        // The same file is overwritten, not replaced: the mount refers to its inode.
+        // Overwrite the file in place, because the bind mount refers to its inode.
         std::fs::write(&path, named).map_err(failed)
     }
 
@@ -466,7 +466,7 @@ impl ContainerDriver {
     }
 }
 
-/// The last lines of a sandbox's `stderr`.
+/// Returns the last lines of a sandbox's `stderr`.
 fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_LINES))?;
     let (mut words, mut read) = (Vec::new(), reader.read()?);
@@ -478,7 +478,7 @@ fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     Ok(String::from_utf8_lossy(&words).trim().to_string())
 }
 
-/// The ports of a task on the bridge; `None` on the host's network.
+/// Returns the published ports of a bridge task, or `None` for host networking.
 fn bridge_ports(assignment: &Assignment) -> Option<&[PublishedPort]> {
     match &assignment.spec.network {
         TaskNetwork::Host => None,
@@ -486,7 +486,7 @@ fn bridge_ports(assignment: &Assignment) -> Option<&[PublishedPort]> {
     }
 }
 
-/// The first characters of the instance's UUID, without dashes.
+/// Returns the first characters of the instance's UUID, without dashes.
 fn short_name(assignment: &Assignment) -> String {
     let id = assignment.instance_id.as_str();
     let uuid = id.rsplit_once(".instance-").map_or(id, |(_, uuid)| uuid);
@@ -534,7 +534,7 @@ fn secrets_failure(error: &SecretsError) -> TerminalStatus {
 
 fn runtime_failure(error: &RuntimeError) -> TerminalStatus {
     match error {
-        // This node refuses the task: another try here would not help.
+        // This node rejects the task, so retrying here would not help.
         RuntimeError::Config(
             error @ (ConfigError::HostVolume { .. }
             | ConfigError::Privileged
@@ -548,7 +548,7 @@ fn runtime_failure(error: &RuntimeError) -> TerminalStatus {
     }
 }
 
-/// An error and its causes in one line, for a status.
+/// Formats an error and its causes on one line, for a status message.
 pub(crate) fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -35,11 +35,11 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// All addresses of 127.0.0.0/8 are this node.
+/// All of 127.0.0.0/8 is loopback.
 const LOOPBACK_PREFIX: u8 = 8;
 /// Minimum interval between writes of the on-disk cache.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum wait for a new gateway.
+/// Maximum wait for a gateway to start.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between attempts to start the gateway.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub struct Gateway {
     run_dir: PathBuf,
     names: DnsAccess,
     services: PortExposure,
-    /// Name of the kernel's table with the rules for service ports.
+    /// Name of the nftables table that holds the service port rules.
     rules: String,
     table: watch::Sender<NumberedTable>,
     certificates: watch::Sender<BTreeMap<String, Secret>>,
@@ -101,7 +101,7 @@ struct DnsListeners {
 }
 
 impl Gateway {
-    /// The gateway of a node; `data` is the agent's directory.
+    /// Creates the node's gateway state. `data` is the agent's directory.
     pub fn open(config: &AgentConfig, data: &Path, node: &NodeKey) -> Gateway {
         let rules = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
         let (names, services) = (config.names, config.service_ports);
@@ -154,7 +154,7 @@ impl Gateway {
         self.certificates.send_modify(|known| news.apply(known));
     }
 
-    /// The certificate for the API of this node, if the leader has sent one.
+    /// Returns this node's API certificate, if the leader has sent one.
     pub fn api_certificate(&self) -> Option<Secret> {
         self.certificates.borrow().get(API_HOST).cloned()
     }
@@ -201,7 +201,7 @@ impl Gateway {
         self.occupied.subscribe()
     }
 
-    /// Why the gateway cannot write its nftables rules, if it cannot.
+    /// Returns an alert if the gateway cannot write its nftables rules.
     pub fn alert(&self) -> Option<HostAlert> {
         self.alert.borrow().clone()
     }
@@ -268,7 +268,7 @@ impl Gateway {
         }
     }
 
-    /// Sends every change to the gateway until it ends.
+    /// Sends every configuration change to the gateway until it exits.
     async fn send_updates(&self, stream: UnixStream, around: &mut HostState) -> io::Result<()> {
         let HostState { reach, held, published, runtime } = around;
         if let Some(pid) = stream.peer_cred()?.pid() {
@@ -403,7 +403,7 @@ impl Gateway {
         self.cache.save(&self.table.borrow().table, &self.certificates.borrow());
     }
 
-    /// Stops the gateway, if one runs, and removes the rules of one that was killed.
+    /// Stops the gateway if it is running, and removes any nftables rules left by a killed gateway.
     pub async fn stop(&self) {
         self.request_stop().await;
         remove_table(&self.rules).await;
@@ -414,7 +414,7 @@ impl Gateway {
             return;
         };
         if write_frame(&mut stream, &ToGateway::Stop).await.is_ok() {
-            // It closes the connection when it ends.
+            // The gateway closes the connection when it exits.
             let _ = timeout(START_TIMEOUT, read_frame::<FromGateway>(&mut stream)).await;
         }
     }

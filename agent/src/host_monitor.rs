@@ -1,5 +1,5 @@
-//! Watches for changes that other programs make to the host: repairs what bramble can, and raises
-//! alerts for the rest.
+//! Watches for changes that other software makes to the host. Repairs them where possible and
+//! raises alerts for the rest.
 
 use crate::gateway::Gateway;
 use crate::network::Network;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Wi-Fi is checked on every so many passes, because that starts a process.
+/// Number of passes between Wi-Fi checks, which are less frequent because they spawn a process.
 const WIFI_PASSES: u64 = 12;
 /// `iw` is looked up in PATH first, then in the directories that a PATH without sbin lacks.
 const IW_PROGRAMS: [&str; 3] = ["iw", "/usr/sbin/iw", "/sbin/iw"];
@@ -77,7 +77,7 @@ impl HostMonitor {
     }
 }
 
-/// An alert for each connected Wi-Fi interface that saves power. Empty on a host without `iw`.
+/// Returns an alert for each connected Wi-Fi interface with power saving on. Requires `iw`.
 async fn wifi_alerts(sysfs: &Path) -> Vec<HostAlert> {
     let mut alerts = Vec::new();
     let interfaces = std::fs::read_dir(sysfs.join("class/net")).into_iter().flatten().flatten();

@@ -1,7 +1,7 @@
-//! The resources that this node offers to tasks: measured at start, unless flags set them.
+//! The resources that this node offers to tasks, detected at startup unless overridden by flags.
 //!
-//! Owns the texts of `--resources` and `--attributes`. Never subtracts what is in use: the offer
-//! does.
+//! Also parses `--resources` and `--attributes`. These are totals; resources in use are subtracted
+//! when an offer is built.
 
 mod parse;
 
@@ -11,13 +11,15 @@ use bramble_core::model::{BYTES_PER_MIB, PortRange, Resources};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Memory kept for the system and bramble: a quarter of all, at most this many bytes.
+/// Cap on the memory reserved for the system and bramble, which is otherwise a quarter of the
+/// total.
 pub const SYSTEM_MEM_BYTES_MAX: u64 = 512 * BYTES_PER_MIB;
-/// Disk kept for the system, images and logs: a quarter of all, at most this many bytes.
+/// Cap on the disk reserved for the system, images and logs, which is otherwise a quarter of the
+/// total.
 pub const SYSTEM_DISK_BYTES_MAX: u64 = 5 * 1024 * BYTES_PER_MIB;
 /// The ports offered by default (Mesos' own default).
 pub const PORTS_DEFAULT: PortRange = PortRange { begin: 31_000, end: 32_000 };
-/// Attribute that shows users where memory limits are not enforced.
+/// Attribute that marks nodes on which memory limits are not enforced.
 pub const ATTRIBUTE_NO_MEMORY_CGROUP: (&str, &str) = ("memory_limits", "soft");
 
 #[derive(Debug, Error)]
@@ -43,15 +45,15 @@ pub enum InventoryError {
 pub struct Inventory {
     pub total: Resources,
     pub ports: Vec<PortRange>,
-    /// False if the kernel has no memory cgroup (Raspberry Pi OS by default): then memory limits of
-    /// tasks are not enforced.
+    /// False if the kernel has no memory cgroup (the default on Raspberry Pi OS), in which case
+    /// task memory limits are not enforced.
     pub memory_cgroup: bool,
 }
 
-/// Measures the host; values that the user has set replace the measured ones.
+/// Detects the host's resources and applies the user's overrides.
 ///
 /// # Errors
-/// When `/proc` or the file system of `data_dir` cannot be read.
+/// `/proc` or the file system of `data_dir` cannot be read.
 pub fn measure(data_dir: &Path, said: &ResourceOverrides) -> Result<Inventory, InventoryError> {
     let mem_bytes = match said.mem_bytes {
         Some(bytes) => bytes,
@@ -73,13 +75,13 @@ pub fn measure(data_dir: &Path, said: &ResourceOverrides) -> Result<Inventory, I
     })
 }
 
-/// `total` without the part kept for the system: a quarter, at most `kept_max`.
+/// Returns `total` minus the system reservation: a quarter of `total`, capped at `kept_max`.
 fn allocatable(total: u64, kept_max: u64) -> u64 {
     total - (total / 4).min(kept_max)
 }
 
 fn cores_milli() -> u64 {
-    // Fails only if the CPU affinity cannot be read; every machine has at least one core.
+    // Fails only if the CPU affinity cannot be read; every host has at least one core.
     std::thread::available_parallelism().map_or(1, |n| n.get() as u64) * 1000
 }
 
@@ -94,16 +96,16 @@ fn total_memory(path: &Path) -> Result<u64, InventoryError> {
         .ok_or_else(|| InventoryError::NoMemTotal { path: path.to_path_buf() })
 }
 
-// The width of statvfs' fields differs between 32- and 64-bit machines.
+// The width of statvfs' fields differs between 32- and 64-bit targets.
 #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
 fn total_disk(path: &Path) -> Result<u64, InventoryError> {
-    // The size, not the free space: what an agent offers must not change from start to start.
+    // Use the total size, not the free space, so that the offer is stable across restarts.
     let found = nix::sys::statvfs::statvfs(path)
         .map_err(|source| InventoryError::FileSystem { path: path.to_path_buf(), source })?;
     Ok((found.blocks() as u64).saturating_mul(found.fragment_size() as u64))
 }
 
-/// Returns whether a memory controller exists, in the unified hierarchy or in one of its own.
+/// Returns whether a memory controller is available in cgroup v2 or v1.
 fn has_memory_cgroup(proc: &Path, cgroup: &Path) -> bool {
     if let Ok(text) = std::fs::read_to_string(cgroup.join("cgroup.controllers"))
         && text.split_whitespace().any(|name| name == "memory")

@@ -1,6 +1,6 @@
-//! The agent's store on disk: assignments, unacknowledged statuses, facts about each task.
+//! The agent's persistent store: assignments, unacknowledged statuses and per-task records.
 //!
-//! Only this module uses sled. One thread owns the database; it collects waiting writes, applies
+//! Only this module uses sled. One thread owns the database; it collects pending writes, applies
 //! them as one batch and makes them durable with one fsync. The reconciler decides what to write.
 
 mod mirror;
@@ -22,7 +22,7 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use writer::{Request, Writer};
 
-/// Writes that may wait for the ledger's thread; with more of them, callers wait.
+/// Capacity of the write queue. Callers block when it is full.
 const REQUESTS_MAX: usize = 1024;
 /// Holds the most recent damaged ledger, in the agent's directory.
 pub const DAMAGED_DIR: &str = "ledger.damaged";
@@ -59,7 +59,7 @@ pub enum LedgerError {
     Thread(#[source] std::io::Error),
     #[error("the ledger is closed")]
     Closed,
-    /// The cause is logged where it occurred; several writes may have the same.
+    /// A failed batch. The cause is logged where it occurred and shared by all writes in the batch.
     #[error("ledger write failed: {0}")]
     Refused(Arc<LedgerError>),
 }
@@ -70,7 +70,7 @@ pub struct Ledger {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The channel to the thread (in the simulation, the task) that writes.
+/// The channel to the writer thread (an async task in simulations).
 enum Requests {
     Thread(SyncSender<Request>),
     #[cfg(feature = "simulation")]
@@ -78,12 +78,12 @@ enum Requests {
 }
 
 impl Ledger {
-    /// Opens or creates the ledger below `agent_dir` and reads its whole content. A damaged ledger
-    /// is rebuilt from its mirror in `run_dir`, or else starts empty.
+    /// Opens or creates the ledger in `agent_dir` and reads its contents. A damaged ledger is
+    /// rebuilt from its mirror in `run_dir` if possible, and otherwise starts empty.
     ///
     /// # Errors
-    /// When the database cannot be opened (for example because another process has it open), or
-    /// contains something that this version does not understand.
+    /// The database cannot be opened (for example because another process has it open), or it
+    /// contains records that this version does not understand.
     pub fn open(agent_dir: &Path, run_dir: &Path) -> Result<(Ledger, Contents), LedgerError> {
         let location = store::Location { agent_dir: agent_dir.into(), run_dir: run_dir.into() };
         let (writer, contents) = Writer::open(location)?;
@@ -96,10 +96,10 @@ impl Ledger {
         Ok((Ledger { requests, thread: Some(thread) }, contents))
     }
 
-    /// Writes changes together; they are durable when this resolves.
+    /// Writes changes atomically. They are durable once the future resolves.
     ///
     /// # Errors
-    /// When the disk refused them: then none of them is stored.
+    /// The write failed, and none of the changes were stored.
     pub async fn write(&self, changes: Vec<Change>) -> Result<(), LedgerError> {
         if changes.is_empty() {
             return Ok(());
@@ -130,11 +130,11 @@ impl Ledger {
 }
 
 impl Drop for Ledger {
-    /// Returns when everything is written, so that the ledger can be opened again at once.
+    /// Waits for pending writes, so that the ledger can be reopened immediately.
     fn drop(&mut self) {
         self.requests = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of that thread was already printed.
+            // If the thread panicked, the panic has already been printed.
             let _ = thread.join();
         }
     }

@@ -1,8 +1,8 @@
 //! The agent: runs the tasks that the cluster assigned to this node and reports their state.
 //!
-//! The session receives assignments; the ledger makes them durable before they take effect; the
-//! reconciler starts and stops tasks until they match the assignments; statuses wait in the ledger
-//! until the master has committed them. Without a master the tasks continue to run.
+//! The session receives assignments, and the ledger persists them before they take effect. The
+//! reconciler starts and stops tasks to match the assignments. Status updates stay in the ledger
+//! until the master has committed them. Tasks keep running when no master is reachable.
 
 mod agent;
 pub mod checks;

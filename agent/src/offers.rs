@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub struct Withheld {
     /// Ports that the node itself listens on.
     pub ports: Vec<u16>,
-    /// Permissions that the node's owner does not give.
+    /// Permissions that the node's owner has not granted.
     pub forbids: BTreeSet<Permission>,
 }
 
@@ -23,10 +23,10 @@ pub struct Withheld {
 pub(crate) struct Offers {
     agent: Agent,
     withheld: Withheld,
-    /// Offered ports on which other programs listened at the last check.
+    /// Offered ports that other processes were listening on at the last scan.
     occupied: BTreeSet<u16>,
     hardware: Arc<Hardware>,
-    /// Service ports that other programs have.
+    /// Service ports in use by other processes.
     occupied_services: Vec<u16>,
     last_sent: Option<Offer>,
     number: u64,
@@ -45,12 +45,12 @@ impl Offers {
         self.occupied_services = ports;
     }
 
-    /// Uses this hardware for the next offers.
+    /// Sets the hardware to report in future offers.
     pub(crate) fn set_hardware(&mut self, hardware: Arc<Hardware>) {
         self.hardware = hardware;
     }
 
-    /// Checks on which offered ports other programs listen. Blocks for a few small reads.
+    /// Scans for offered ports that other processes listen on. Blocks for a few small reads.
     pub(crate) fn scan_ports(&mut self) {
         match ports_in_use() {
             Ok(ports) => {
@@ -58,7 +58,7 @@ impl Offers {
                 let lent = |port: &u16| ranges.iter().any(|range| range.contains(*port));
                 self.occupied = ports.into_iter().filter(lent).collect();
             }
-            // The last result stays valid: if a port is offered that is in use, binding it fails.
+            // Keep the previous result. At worst a port in use is offered, and binding it fails.
             Err(error) => tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "failed to list ports in use"
@@ -66,7 +66,7 @@ impl Offers {
         }
     }
 
-    /// The offer for the present state, unless it equals the last one.
+    /// Returns an offer for the current state, or `None` if it is unchanged since the last offer.
     pub(crate) fn next(&mut self, held: &Allocated) -> Option<Offer> {
         let ports = self.free_ports(held);
         let mut offer = Offer {

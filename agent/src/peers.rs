@@ -18,15 +18,15 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Maximum number of requests of all links together that are being answered or waiting.
+/// Maximum number of active or queued requests across all links.
 const REQUESTS_MAX: usize = 256;
-/// Maximum number of blobs sent at the same time: more would only share the same disk and network.
+/// Maximum concurrent blob transfers. More would only compete for the same disk and network.
 const BLOBS_MAX: usize = 8;
-/// Maximum wait of a request until its blob can be sent.
+/// Maximum time a blob request waits for a transfer slot.
 const BLOB_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a request on a new stream.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// QUIC error code of a stream that is not answered.
+/// QUIC error code for a stream that is reset without a complete response.
 const REFUSED: u32 = 1;
 
 #[derive(Debug, Error)]
@@ -50,7 +50,7 @@ pub struct PeerServer {
     images: Arc<Images>,
     /// This node's name, for messages.
     name: String,
-    /// Set if this node may send itself requests for its users, which otherwise a master does.
+    /// Set if this node may send user requests to itself. These normally come from a master.
     own: Option<(NodeId, Arc<Streams>)>,
     requests: Arc<Semaphore>,
     blobs: Semaphore,
@@ -68,7 +68,7 @@ impl PeerServer {
         Self { own: Some((node, streams)), ..self }
     }
 
-    /// Answers the requests on one link until it ends.
+    /// Serves requests on one link until it closes.
     pub async fn serve(self: &Arc<Self>, link: Link) {
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
         let own = self.own.as_ref().filter(|(node, _)| Some(node) == peer);
@@ -108,14 +108,14 @@ impl PeerServer {
         mut receive: RecvStream,
         own: Option<Arc<Streams>>,
     ) -> Result<(), PeerError> {
-        // A request of this node to itself may be as long as one of the leader.
+        // Requests from this node to itself have the same size limit as requests from the leader.
         let most = if own.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
         let request = read_frame_within(&mut receive, most);
         let request =
             match timeout(REQUEST_TIMEOUT, request).await.map_err(|_| PeerError::Timeout)? {
                 Ok(Some(request)) => request,
                 Ok(None) => return Err(PeerError::Timeout),
-                // The request is one of a later version, unknown to this one.
+                // The request type is from a newer version.
                 Err(FrameError::Codec(_)) => {
                     return Ok(write_frame(send, &PeerReply::NotUnderstood).await?);
                 }
@@ -137,7 +137,7 @@ impl PeerServer {
             (PeerRequest::Machine(request), Some(streams)) => {
                 Ok(streams.handle_request(request, send, receive).await?)
             }
-            // Only this node itself may ask so; masters use the agent's session.
+            // Only this node may send such requests here; masters use the agent's session.
             (PeerRequest::Machine(_), None) => {
                 Ok(write_frame(send, &PeerReply::NotUnderstood).await?)
             }

@@ -1,8 +1,8 @@
 //! Starts and stops containers until this node runs what the cluster assigned to it.
 //!
-//! One task owns all of the state: assignments, the state of each container, the numbers of
-//! reports. It handles events one by one, so no lock is needed. It never talks to a master:
-//! assignment sets come in through [`ReconcilerHandle`], reports go out through the [`Outbox`].
+//! A single async task owns all state: assignments, container states and report sequence numbers.
+//! It handles events sequentially, so no lock is needed. It never talks to a master: assignment
+//! sets arrive through [`ReconcilerHandle`], and reports leave through the [`Outbox`].
 
 mod adopt;
 mod assignment_diff;
@@ -51,7 +51,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Events that may wait for the reconciler; with more of them, senders wait.
+/// Capacity of the event queue. Senders wait when it is full.
 const EVENTS_MAX: usize = 1024;
 /// Status message for tasks that were killed by a health check.
 pub const UNHEALTHY: &str = "health check failed";
@@ -69,11 +69,11 @@ pub enum ReconcileError {
 /// The outcome of applying an assignment set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyOutcome {
-    /// It is on disk and takes effect.
+    /// The set was persisted and is in effect.
     Applied,
-    /// Refused: the leader that sent it has an older state.
+    /// The set was rejected because the leader that sent it has older state.
     Stale,
-    /// Some changes are missing: a complete set is needed.
+    /// An earlier update was missed, so a complete set is needed.
     Gap,
 }
 
@@ -85,7 +85,7 @@ pub(crate) enum Event {
     Acknowledged(Vec<StatusKey>),
     /// A session with a leader began or ended.
     LeaderConnected(bool),
-    /// Time until which tasks that need a lease may run.
+    /// The lease deadline, until which tasks that need a lease may run.
     Lease(u64),
     Task(TaskId, TaskEvent),
     /// A request for the list of all tasks.
@@ -103,7 +103,7 @@ pub(crate) enum Event {
 pub(crate) enum TaskEvent {
     Progress(String),
     Starting,
-    /// The task runs, with the size that this version of its app sets.
+    /// The task is running with the size defined by this version of its app.
     Running {
         ip: Option<String>,
         version: Time,
@@ -114,7 +114,7 @@ pub(crate) enum TaskEvent {
         healthy: Option<bool>,
         probes: ProbeReport,
     },
-    /// The state of a pod's containers changed; gives all of them.
+    /// The state of a pod's containers changed. Includes all containers.
     Containers {
         containers: Vec<ContainerStatus>,
         healthy: Option<bool>,
@@ -146,10 +146,10 @@ pub struct Reconciler<P: Driver> {
     released_volumes: ReleasedVolumes,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
-    /// Set by `bramble down`: no task is started anymore.
+    /// Set by `bramble down`, after which no task is started.
     down: bool,
     all_ended: Vec<oneshot::Sender<()>>,
-    /// Tasks whose end is not on disk yet, or whose files are not removed yet.
+    /// Tasks whose terminal status is not yet persisted, or whose files are not yet removed.
     leaving: BTreeSet<TaskId>,
     /// Containers without an assignment that are being stopped.
     discarding: BTreeSet<TaskId>,
@@ -157,8 +157,8 @@ pub struct Reconciler<P: Driver> {
 }
 
 impl<P: Driver> Reconciler<P> {
-    /// Takes over from an earlier process: adopts running tasks, reports ended ones, removes their
-    /// files.
+    /// Recovers from a previous agent process: adopts running tasks, and reports and cleans up
+    /// exited tasks.
     pub async fn recover(
         performer: Arc<P>,
         ledger: Ledger,
@@ -200,7 +200,7 @@ impl<P: Driver> Reconciler<P> {
         (reconciler, handle)
     }
 
-    /// Never start a task (for a `bramble down` without a running agent).
+    /// Prevents any task from starting, for `bramble down` when no agent is running.
     pub fn disable_starts(&mut self) {
         self.down = true;
     }
@@ -233,7 +233,7 @@ impl<P: Driver> Reconciler<P> {
         match event {
             Event::Assignments { set, reply } => {
                 let result = self.apply_assignments(set).await;
-                // The session may have ended meanwhile; the assignments stay valid.
+                // The session may have closed in the meantime; the assignments remain valid.
                 let _ = reply.send(result);
             }
             Event::Acknowledged(keys) => {
@@ -244,7 +244,7 @@ impl<P: Driver> Reconciler<P> {
             Event::LeaderConnected(led) => self.set_connected(led),
             Event::Lease(until_ms) => self.renew(until_ms),
             Event::Task(id, news) => self.handle_task_event(&id, news),
-            // The caller may no longer wait.
+            // The caller may have stopped waiting.
             Event::ListTasks(reply) => drop(reply.send(self.local_tasks())),
             Event::VolumesReleased(ids) => self.release_volumes(ids),
             Event::VolumesRemoved(gone) => self.volumes_removed(gone),
@@ -282,8 +282,9 @@ impl<P: Driver> Reconciler<P> {
         }
         self.task_table.apply(generation, put, &remove);
         for (id, sequence) in reported {
-            // The task has run here, and nothing is known of it. Starting it again under the same id
-            // would repeat a job's run unnoticed, so the leader decides.
+            // The leader has reports from this task, but this node has no record of it. Restarting
+            // it under the same ID would silently repeat a job run, so report it as killed and let
+            // the leader decide.
             if !self.task_table.continue_after(&id, sequence) && self.roster.state_of(&id).is_none()
             {
                 let (durable, _) = oneshot::channel();
@@ -373,7 +374,7 @@ impl<P: Driver> Reconciler<P> {
             last_output: last_words,
             ..StatusUpdate::default()
         };
-        // The receiver is dropped only when the agent ends.
+        // The receiver is dropped only when the agent exits.
         self.report(id, state, news, move || {
             let _ = durable.send(());
         });
@@ -382,8 +383,8 @@ impl<P: Driver> Reconciler<P> {
         self.roster.set(id, ObservedState::Ended);
     }
 
-    /// Gives a report its number and passes it on: to the ledger, then to the outbox, then to
-    /// `durable`.
+    /// Assigns a report its sequence number, writes it to the ledger, queues it in the outbox, then
+    /// calls `durable`.
     fn report(
         &mut self,
         id: &TaskId,
@@ -446,7 +447,7 @@ impl<P: Driver> Reconciler<P> {
         match action {
             Action::Start(_) if self.down => {}
             Action::Start(id) => {
-                // The end of the other task starts the next pass.
+                // If another task holds the volume, its exit triggers the next pass.
                 let ready =
                     self.task_table.assignments.get(&id).filter(|a| !self.volume_is_busy(a));
                 if let Some(assignment) = ready.cloned() {
@@ -457,7 +458,8 @@ impl<P: Driver> Reconciler<P> {
                 self.stop(&task_id, StopRequest { grace_ms, reason: None });
             }
             Action::ReportNeverStarted(id) => {
-                // No one waits until the report is on disk: the task left no files to remove.
+                // The task left no files to remove, so nothing needs to wait for the report to be
+                // persisted.
                 let (durable, _) = oneshot::channel();
                 self.report_terminal(&id, TerminalStatus::killed("stopped before it ran"), durable);
             }
@@ -493,7 +495,7 @@ impl<P: Driver> Reconciler<P> {
         self.runners.spawn(life.run_to_completion(origin));
     }
 
-    /// Passes an assignment on disk to the runner of its task, if the app's version has changed.
+    /// Sends a persisted assignment to its task's runner, if the app version has changed.
     fn resize(&self, assignment: &Arc<Assignment>) {
         let Some(controls) = self.controls.get(&assignment.task_id) else { return };
         controls.assigned.send_if_modified(|held| {
@@ -530,7 +532,7 @@ impl<P: Driver> Reconciler<P> {
         let over = self.roster.snapshot().values().all(|seen| *seen == ObservedState::Ended);
         if self.down && over && self.leaving.is_empty() {
             for done in self.all_ended.drain(..) {
-                // The caller may no longer wait.
+                // The caller may have stopped waiting.
                 let _ = done.send(());
             }
         }
@@ -541,8 +543,8 @@ impl<P: Driver> Reconciler<P> {
         self.connectivity.forget(id);
         let (keys, changes) = self.task_table.forget(id);
         let outbox = Arc::clone(&self.outbox);
-        // Through the ledger, so that a report that is still being written reaches the outbox
-        // before this.
+        // Go through the ledger, so that any report still being written reaches the outbox before
+        // this removal.
         self.persist_then(changes, move || outbox.remove(&keys));
     }
 
@@ -555,7 +557,7 @@ impl<P: Driver> Reconciler<P> {
         });
     }
 
-    /// Removes old sandboxes, one run at a time.
+    /// Garbage-collects old sandboxes, unless a collection is already running.
     fn sweep(&mut self) {
         if self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished()) {
             return;

@@ -1,4 +1,4 @@
-//! Values that the tests of several modules use.
+//! Test fixtures shared by several modules.
 
 use bramble_core::model::{
     AppId, Assignment, HealthCheck, HealthCheckKind, InstanceId, PodTask, ReadinessCheck,
@@ -43,7 +43,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
     }
 }
 
-/// An image that a task names without a digest or login.
+/// An image reference without a digest or credentials.
 pub fn image(reference: &str) -> TaskImage {
     TaskImage {
         reference: reference.into(),
@@ -54,7 +54,7 @@ pub fn image(reference: &str) -> TaskImage {
     }
 }
 
-/// A pod of small command tasks, its containers `<task id>-<name>`.
+/// A pod of small command tasks whose containers have the IDs `<task id>-<name>`.
 pub fn pod(task_id: &str, names: &[&str]) -> Assignment {
     let mut pod = assignment(task_id, true);
     let container = |name: &&str| PodTask {

@@ -22,20 +22,21 @@ pub const RETAINED_MAX: usize = 50;
 /// Number of apps and jobs whose latest sandbox is retained beyond that limit, so that a job that
 /// runs every minute does not evict the output of a nightly job.
 const OWNERS_MAX: usize = 200;
-/// Maximum number of bytes in sandboxes of exited tasks that are kept.
+/// Maximum total size of retained sandboxes of exited tasks, in bytes.
 pub const RETAINED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Maximum time a sandbox is kept after its last change.
+/// Maximum time a sandbox is retained after its last modification.
 pub const RETAINED_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A greater age is treated as a wall clock jump, and only the count and size limits apply.
 const PLAUSIBLE_AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
-/// A sandbox created this recently may belong to a task that is not yet in the list of those to
-/// keep.
+/// Sandboxes newer than this are never collected, because their task may not be in the keep list
+/// yet.
 const GC_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// On the host only root has access; the task gets its own sandbox by a mount.
+/// Only root has access on the host. A task reaches its own sandbox through a mount.
 const MODE_PRIVATE: u32 = 0o700;
 /// The task's user must be able to open its sandbox.
 const MODE_SANDBOX: u32 = 0o755;
-/// The containers of a pod may run as different users; others cannot reach the directory.
+/// World-writable because a pod's containers may run as different users. Nobody else can reach the
+/// directory.
 const MODE_SHARED: u32 = 0o777;
 
 #[derive(Debug, Error)]
@@ -74,16 +75,17 @@ fn is_overlay(directory: &Path) -> bool {
 pub struct Sandboxes {
     sandboxes: PathBuf,
     work: PathBuf,
-    /// When this process created each sandbox, by a clock that never jumps; removed when it is old.
+    /// When this process created each sandbox, on a monotonic clock. Entries expire after
+    /// `GC_GRACE_PERIOD`.
     created_at: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
 }
 
 impl Sandboxes {
-    /// Creates the parents under `data_dir`; for work directories under `run_dir`, if containers
-    /// could not write on the data disk.
+    /// Creates the parent directories under `data_dir`. Work directories go under `run_dir` instead
+    /// if the data disk cannot hold an overlay's upper layer.
     ///
     /// # Errors
-    /// When the disk returns an error.
+    /// An I/O error occurs.
     pub fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, SandboxError> {
         let sandboxes = data_dir.join("sandboxes");
         let mut work = data_dir.join("work");
@@ -103,18 +105,18 @@ impl Sandboxes {
         Ok(Self { sandboxes, work, created_at: Arc::default() })
     }
 
-    /// The path of a task's sandbox, whether or not it exists.
+    /// Returns the path of a task's sandbox, whether or not it exists.
     ///
     /// # Errors
-    /// When the id cannot be a file name: ids come over the network.
+    /// The ID is not a valid file name. IDs arrive over the network, so they must be validated.
     pub fn sandbox(&self, id: &TaskId) -> Result<PathBuf, SandboxError> {
         Ok(self.sandboxes.join(file_name(id)?))
     }
 
-    /// Creates a task's sandbox and work directory; returns both paths.
+    /// Creates a task's sandbox and work directory, and returns both paths.
     ///
     /// # Errors
-    /// When the disk returns an error.
+    /// An I/O error occurs.
     pub fn create(&self, id: &TaskId) -> Result<(PathBuf, PathBuf), SandboxError> {
         let name = file_name(id)?;
         let (sandbox, work) = (self.sandboxes.join(name), self.work.join(name));
@@ -127,10 +129,10 @@ impl Sandboxes {
         Ok((sandbox, work))
     }
 
-    /// Creates an empty directory in the pod's sandbox that its containers share.
+    /// Creates an empty directory in the pod's sandbox for its containers to share.
     ///
     /// # Errors
-    /// When the name is invalid, or the disk returns an error.
+    /// The name is invalid, or an I/O error occurs.
     pub fn create_shared(&self, pod: &TaskId, volume: &str) -> Result<PathBuf, SandboxError> {
         if !is_file_name(volume) {
             return Err(SandboxError::Volume(volume.to_string()));
@@ -145,18 +147,20 @@ impl Sandboxes {
         Ok(path)
     }
 
-    /// Removes a task's work directory; a missing one is fine.
+    /// Removes a task's work directory, if it exists.
     ///
     /// # Errors
-    /// When the disk returns an error.
+    /// An I/O error occurs.
     pub fn remove_work(&self, id: &TaskId) -> Result<(), SandboxError> {
         remove(&self.work.join(file_name(id)?))
     }
 
-    /// Removes sandboxes of exited tasks that are too many, too large or too old, oldest first.
+    /// Removes the sandboxes of exited tasks that exceed the count, size or age limits, oldest
+    /// first.
     ///
     /// # Errors
-    /// When the parent cannot be listed; a sandbox that cannot be removed is tried again next time.
+    /// The parent directory cannot be listed. A failed removal is not an error and is retried next
+    /// time.
     pub fn sweep(&self, keep: &BTreeSet<TaskId>) -> Result<(), SandboxError> {
         self.sweep_at(keep, SystemTime::now(), Instant::now())
     }
@@ -193,7 +197,8 @@ impl Sandboxes {
         Ok(())
     }
 
-    /// Sandboxes that are neither in `keep` nor new, with the time of their last change.
+    /// Returns the sandboxes that are neither in `keep` nor new, with their last modification
+    /// times.
     fn ended(
         &self,
         keep: &BTreeSet<TaskId>,
@@ -219,7 +224,7 @@ impl Sandboxes {
     }
 }
 
-/// The app or job of a sandbox, as its tasks' ids name it.
+/// Returns the app or job that a sandbox belongs to, taken from the task ID.
 fn owner(sandbox: &Path) -> Option<String> {
     Some(sandbox.file_name()?.to_str()?.rsplit_once(".instance-")?.0.to_string())
 }
@@ -251,7 +256,7 @@ fn remove(path: &Path) -> Result<(), SandboxError> {
     }
 }
 
-/// The directory's own time is not enough: it does not change when a log grows.
+/// Also checks the log files, because a directory's mtime does not change when a log grows.
 fn last_change(path: &Path) -> SystemTime {
     ["", "stdout", "stderr"]
         .into_iter()
@@ -260,7 +265,8 @@ fn last_change(path: &Path) -> SystemTime {
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-/// Bytes of the files in a tree. Files that are removed meanwhile count as zero.
+/// Returns the disk usage of a directory tree in bytes. Files removed during the walk count as
+/// zero.
 pub(crate) fn bytes_in(path: &Path) -> u64 {
     let mut bytes = 0u64;
     let mut directories = vec![path.to_path_buf()];
@@ -277,7 +283,7 @@ pub(crate) fn bytes_in(path: &Path) -> u64 {
     bytes
 }
 
-/// Bytes that are really used: a sparse file may have a size of terabytes.
+/// Returns the allocated bytes, since a sparse file's apparent size can be terabytes.
 fn blocks(found: &Metadata) -> u64 {
     use std::os::unix::fs::MetadataExt;
     found.blocks().saturating_mul(512)

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// Purpose of the key that encrypts values in the ledger.
+/// Key derivation label for the key that encrypts values in the ledger.
 const PURPOSE: &str = "secrets of an agent's tasks";
 
 #[derive(Debug, Error)]
@@ -46,11 +46,11 @@ impl SecretStore {
         Self { key: node.sealing_key(PURPOSE) }
     }
 
-    /// Encrypts the values that came with a set and stores them in the tasks that use them. A task
-    /// that the agent has already keeps its first values.
+    /// Encrypts the secret values in an assignment set and stores them in the tasks that use them.
+    /// A task that the agent already has keeps its original values.
     ///
     /// # Errors
-    /// The system provides no randomness.
+    /// The system's random number generator fails.
     pub fn seal_assignments(
         &self,
         set: &mut AssignmentSet,
@@ -61,8 +61,7 @@ impl SecretStore {
             let before = held.get(&assignment.task_id);
             let mut before = before.iter().flat_map(|held| held.spec.all_secrets());
             for secret in assignment.spec.secrets_mut() {
-                // The secrets of a task never change their order, because its specification never
-                // changes.
+                // Secrets can be matched by position, because a task's spec never changes.
                 let same = before.next().filter(|old| old.source == secret.source);
                 secret.value = match same.and_then(|old| old.value.clone()) {
                     Some(kept) => Some(kept),
@@ -80,7 +79,7 @@ impl SecretStore {
     /// Decrypts the secrets of a container.
     ///
     /// # Errors
-    /// A secret is missing, cannot be decrypted, or cannot be used in the way that the app wants.
+    /// A secret is missing, cannot be decrypted, or is not valid as an environment variable.
     pub fn open(&self, spec: &TaskSpec) -> Result<ExecutorSecrets, SecretsError> {
         let mut opened = ExecutorSecrets::default();
         for secret in &spec.secrets {
@@ -97,7 +96,7 @@ impl SecretStore {
         Ok(opened)
     }
 
-    /// Decrypts the login for the registry of the task's image.
+    /// Decrypts the registry credentials for the task's image.
     ///
     /// # Errors
     /// The secret is missing or cannot be decrypted.

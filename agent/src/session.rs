@@ -85,7 +85,7 @@ pub(crate) struct SessionContext {
     pub hardware: watch::Receiver<Arc<Hardware>>,
     pub reconciling: ReconcilerHandle,
     pub streams: Arc<Streams>,
-    /// Has the addresses of masters; what masters report about other nodes is added.
+    /// Holds the masters' addresses, and records what masters report about other nodes.
     pub directory: Arc<Directory>,
     pub withheld: Withheld,
     /// The advertised address, if the operator set one.
@@ -124,8 +124,7 @@ pub(crate) async fn maintain(
             ended => ended,
         };
         match ended {
-            // Connect again after the shortest pause, first to the leader that this master has
-            // named.
+            // Reconnect after the minimum delay, trying the leader that this master named first.
             Err(SessionError::NotLeading { leader, masters }) => {
                 masters.iter().for_each(|sighting| speaker.directory.record_gossip(sighting));
                 tracing::debug!(?leader, "master is not the leader");
@@ -156,7 +155,7 @@ pub(crate) async fn maintain(
     }
 }
 
-/// Stops all tasks: the cluster has replaced them elsewhere, or they belong to another node.
+/// Stops all tasks, because the cluster has replaced them elsewhere or they belong to another node.
 async fn handle_dismissal(endpoint: &Endpoint, speaker: &SessionContext, dismissal: Dismissal) {
     endpoint.set_dismissal(Some(dismissal));
     let generation = speaker.reconciling.held.borrow().generation;
@@ -179,13 +178,13 @@ async fn dial(
     doubters: &RejectingMasters,
 ) -> Result<Link, SessionError> {
     let mut places = directory.masters();
-    // A stable sort: among equals, the address seen last stays first.
+    // The sort is stable, so among equals the most recently seen address stays first.
     places.sort_by_key(|(id, _)| {
         (doubters.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
     });
     let dials = places.into_iter().enumerate().map(|(turn, (id, address))| async move {
         tokio::time::sleep(STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
-        // Any master will do, also one that has taken over the address of another one.
+        // Accept any master, even if it has taken over another master's address.
         let expected = id.as_ref().filter(|id| preferred == Some(*id));
         endpoint.connect(address, Alpn::Agent, expected).await
     });
@@ -200,7 +199,7 @@ async fn dial(
     Err(last)
 }
 
-/// One session, from connecting to its end.
+/// Runs one session, from connecting until it closes.
 async fn session(
     endpoint: &Endpoint,
     speaker: &SessionContext,
@@ -277,7 +276,8 @@ async fn session(
     };
     let ended = ended.map_err(told);
     match &ended {
-        // Another session follows, but users still read and write on this connection.
+        // A new session will follow, but keep this connection open for the user streams still using
+        // it.
         Err(SessionError::Ended | SessionError::Changed | SessionError::NotLeading { .. })
             if !serving.is_empty() =>
         {
@@ -289,20 +289,20 @@ async fn session(
     ended
 }
 
-/// Keeps a connection open until all its streams have ended.
+/// Keeps a connection open until all its streams have closed.
 async fn finish(connection: CloseOnDrop, mut serving: JoinSet<()>) {
     tracing::info!(streams = serving.len(), "keeping streams to the previous leader open");
     while serving.join_next().await.is_some() {}
     drop(connection);
 }
 
-/// Resolves when nothing was received for too long. QUIC itself waits longer before it closes a
-/// connection; here another master may be available meanwhile.
+/// Resolves when the leader has been silent for too long. This fires before QUIC's idle timeout,
+/// because another master may already be available.
 async fn wait_for_silence(connection: &quinn::Connection) {
     let packets = || connection.stats().udp_rx.datagrams;
     let (mut silent, mut last) = (0, packets());
-    // Checks are counted, not time: if this node was suspended for a while, it could not receive
-    // anything, which does not mean that the leader was silent.
+    // Count polls instead of elapsed time. A suspended node receives nothing, but that does not
+    // mean that the leader was silent.
     while silent < SILENT_POLLS_MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
         let now = packets();
@@ -311,7 +311,7 @@ async fn wait_for_silence(connection: &quinn::Connection) {
     }
 }
 
-/// Closes a connection when its session is dropped before its end.
+/// Closes a connection if its session is cancelled.
 struct CloseOnDrop(quinn::Connection);
 
 impl Drop for CloseOnDrop {

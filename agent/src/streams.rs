@@ -1,7 +1,8 @@
 //! Streams that the master opens on the session's connection: logs, exec, image loads and lists.
 //!
-//! One request frame, one reply frame, then what `protocol::message` defines for each kind. If a
-//! stream fails, the session and the other streams continue.
+//! Each stream carries a request frame, a reply frame, and then the payload that
+//! `protocol::message` defines for that request. A failed stream does not affect the session or
+//! other streams.
 
 mod exec;
 mod images;
@@ -56,13 +57,13 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Serves one stream to its end.
+    /// Serves one stream to completion.
     pub async fn serve(&self, mut send: SendStream, receive: RecvStream) {
         let served = self.handle_stream(&mut send, receive).await;
         if let Err(error) = served {
             tracing::debug!(error = &error as &dyn std::error::Error, "stream failed");
         }
-        // Fails if the reader has stopped reading; then there is nothing to finish.
+        // Fails only if the reader has gone, in which case there is nothing to finish.
         let _ = send.finish();
     }
 
@@ -75,10 +76,10 @@ impl Streams {
         self.handle_request(request.ok_or(StreamError::NoRequest)?, send, receive).await
     }
 
-    /// Performs the request of a stream.
+    /// Handles a stream's request.
     ///
     /// # Errors
-    /// The stream breaks.
+    /// The stream fails.
     pub(crate) async fn handle_request(
         &self,
         request: StreamRequest,
@@ -105,8 +106,8 @@ impl Streams {
                         let reader_left = send.stopped();
                         tokio::select! {
                             served = exec::serve(session, receive, send) => served,
-                            // A command without output would not notice: dropping its session kills
-                            // it.
+                            // A command without output would never notice the closed stream, so
+                            // drop its session to kill it.
                             _ = reader_left => Ok(()),
                         }
                     }

@@ -17,14 +17,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
 
-/// On the host only root has access; a task gets its own volumes by mounts.
+/// Only root has access on the host. A task reaches its own volumes through mounts.
 const MODE_PRIVATE: u32 = 0o700;
 /// The task's user must be able to open its volume.
 const MODE_VOLUME: u32 = 0o755;
 
 const MISSING_POLL: Duration = Duration::from_secs(1);
 
-/// Replaces `/` in the names of directories; no volume path may contain this character.
+/// Replaces `/` in directory names. Volume paths may not contain this character.
 const SLASH: char = '\u{2215}';
 const SLASH_TEXT: &str = "\u{2215}";
 
@@ -61,17 +61,17 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// Creates the parent under `data_dir`.
+    /// Creates the parent directories under `data_dir`.
     ///
     /// # Errors
-    /// When the disk returns an error.
+    /// An I/O error occurs.
     pub fn open(data_dir: &Path) -> Result<Self, VolumeError> {
         let directory = data_dir.join("volumes");
         let markers = data_dir.join("agent/volumes");
         create(&directory, MODE_PRIVATE)?;
         create(&markers, MODE_PRIVATE)?;
         let volumes = Self { directory, markers };
-        // Volumes of earlier releases have no markers.
+        // Volumes created by earlier releases have no markers.
         for id in ids_in(&volumes.directory).iter().filter(|id| file_name(id).is_ok()) {
             if let Err(error) = volumes.mark(id) {
                 tracing::warn!(
@@ -83,7 +83,7 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// The volumes that were created here and whose directories have disappeared.
+    /// Returns the volumes that were created on this node but whose directories have disappeared.
     pub fn missing(&self) -> Vec<VolumeId> {
         ids_in(&self.markers).into_iter().filter(|id| self.is_missing(id)).collect()
     }
@@ -115,10 +115,10 @@ impl Volumes {
         created.map_err(|source| VolumeError::Create { path, source })
     }
 
-    /// Returns a volume's directory; an empty one is created if it has never existed.
+    /// Returns a volume's directory, creating it if it has never existed.
     ///
     /// # Errors
-    /// When the id cannot be a file name, or the disk returns an error.
+    /// The ID is not a valid file name, the volume's data is missing, or an I/O error occurs.
     pub fn ensure(&self, id: &VolumeId) -> Result<PathBuf, VolumeError> {
         let path = self.directory.join(file_name(id)?.as_str());
         if path.is_dir() {
@@ -128,8 +128,8 @@ impl Volumes {
             return Err(VolumeError::Missing(id.clone()));
         }
         create(&path, MODE_VOLUME)?;
-        // Without this, a power cut could remove the directory's name and with it data that a task
-        // has synced.
+        // Sync the parent, or a power cut could lose the directory entry along with data that a
+        // task has synced.
         let synced = File::open(&self.directory).and_then(|parent| parent.sync_all());
         synced.map_err(|source| VolumeError::Create { path: path.clone(), source })?;
         self.mark(id)?;
@@ -137,11 +137,11 @@ impl Volumes {
         Ok(path)
     }
 
-    /// Removes a volume with its content; a missing one is fine.
+    /// Removes a volume and its contents. Succeeds if the volume does not exist.
     ///
     /// # Errors
-    /// When the id cannot be a file name, or the disk returns an error: then the rest stays for
-    /// another try.
+    /// The ID is not a valid file name, or an I/O error occurs. Any remaining data is left for a
+    /// retry.
     pub fn remove(&self, id: &VolumeId) -> Result<(), VolumeError> {
         let path = self.directory.join(file_name(id)?.as_str());
         let _absent = std::fs::remove_file(self.markers.join(file_name(id)?));
@@ -155,10 +155,10 @@ impl Volumes {
         }
     }
 
-    /// Lists the volumes on this node with the bytes that they use on disk.
+    /// Lists the volumes on this node with their disk usage in bytes.
     ///
     /// # Errors
-    /// When the directory cannot be read.
+    /// The directory cannot be read.
     pub fn list(&self) -> Result<Vec<VolumeSummary>, VolumeError> {
         let failed = |source| VolumeError::List { path: self.directory.clone(), source };
         let mut volumes = Vec::new();

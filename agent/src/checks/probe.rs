@@ -37,7 +37,7 @@ impl Outcome {
     }
 }
 
-/// Whether something accepts connections.
+/// Succeeds if `address` accepts a TCP connection.
 pub(super) async fn tcp(address: SocketAddr) -> Outcome {
     match TcpStream::connect(address).await {
         Ok(_) => Outcome::success(),
@@ -92,7 +92,7 @@ async fn exchange(
     stream.write_all(request.as_bytes()).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;
     let mut bytes = Vec::new();
-    // Bytes that came before a connection broke count: the status is in the first ones.
+    // Keep the bytes received before a connection error, because the status line comes first.
     let ended = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await;
     match ended {
         Err(error) if bytes.is_empty() => Err(broken(error)),

@@ -1,6 +1,6 @@
-//! The async tasks that probe: when each begins, its time limit, and when it ends.
+//! Probe loops: the initial delay, interval and timeout of each kind of check.
 //!
-//! Owns the timing of each kind of check. `Checks` decides what a result means.
+//! This module handles only timing. `Checks` interprets the results.
 
 use super::probe::{self, Outcome};
 use super::target::{self, HttpTarget, Target};
@@ -16,11 +16,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The first probe of a Marathon check comes after its interval, but no later than this.
+/// Upper bound on the delay before a Marathon check's first probe, which is otherwise one interval.
 const FIRST_PROBE_MS_MAX: u64 = 5_000;
 /// An interval of zero would be a busy loop.
 const INTERVAL_MS_MIN: u64 = 100;
-/// Shortest and longest pause between early probes.
+/// Minimum and maximum delay between early probes.
 const EARLY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const EARLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -56,8 +56,8 @@ impl<P> Clone for Prober<P> {
 }
 
 impl<P: CommandRunner> Prober<P> {
-    /// Starts to probe every check, except readiness checks that `ready` (by index) says have
-    /// passed.
+    /// Spawns a probe loop for every check, except readiness checks that have already passed
+    /// according to `ready` (by index).
     pub(super) fn spawn_all(self, ready: &[bool], probing: &mut JoinSet<()>) {
         let (spec, ip) = (&self.assignment.spec, self.ip.as_deref());
         for (index, check) in spec.health_checks.iter().enumerate() {
@@ -156,9 +156,9 @@ impl<P: CommandRunner> Prober<P> {
         }
     }
 
-    /// Probes when the gate admits it, within a time limit; `None` when the probe took too long.
+    /// Acquires a concurrency permit, then runs the probe. Returns `None` if the probe times out.
     async fn bounded<T>(&self, timeout_ms: u64, probing: impl Future<Output = T>) -> Option<T> {
-        // `acquire` fails only when the gate was closed, which never happens.
+        // `acquire` fails only on a closed semaphore, and this semaphore is never closed.
         let _permit = self.gate.acquire().await;
         let timeout = Duration::from_millis(timeout_ms.max(1));
         tokio::time::timeout(timeout, probing).await.ok()
@@ -202,7 +202,7 @@ fn early_pause(began: Instant) -> Duration {
     (began.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }
 
-/// The pause before the first probe: Mesos' checks define their own delay.
+/// Returns the delay before the first probe. Mesos checks define their own delay.
 fn first_pause(check: &HealthCheck) -> Duration {
     use HealthCheckKind::{Command, Http, Https, MesosHttp, MesosHttps, MesosTcp, Tcp};
     Duration::from_millis(match check.kind {

@@ -3,7 +3,7 @@
 
 use bramble_core::model::ProbeResponse;
 
-/// Bytes of a body that are kept: the body is sent in a report and stored.
+/// Maximum body bytes retained. The body is sent in a report and stored, so it must be small.
 const BODY_BYTES_MAX: usize = 2048;
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
 const HEAD_END: &[u8] = b"\r\n\r\n";
@@ -42,7 +42,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
     })
 }
 
-/// The content of a chunked body, up to the last complete chunk.
+/// Decodes a chunked body, which may be truncated.
 fn unchunked(mut bytes: &[u8]) -> Vec<u8> {
     let mut content = Vec::new();
     while let Some(end) = find(bytes, b"\r\n") {

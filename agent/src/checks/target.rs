@@ -1,4 +1,4 @@
-//! The address that a check probes, found from port indices, published ports and networks.
+//! Resolves the address that a check probes from port indices, published ports and networks.
 
 use bramble_core::model::{
     Check, CheckProbe, HealthCheck, HealthCheckKind, ReadinessProbe, TaskNetwork, TaskSpec,
@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 pub(super) struct HttpTarget {
     pub address: SocketAddr,
     pub tls: bool,
-    /// Begins with `/`, contains nothing that would end the request line.
+    /// Starts with `/` and contains no characters that would terminate the request line.
     pub path: String,
 }
 
@@ -79,7 +79,7 @@ fn address(
     }
 }
 
-/// A port where the task itself listens.
+/// Returns the address of a port that the task itself listens on.
 fn own_address(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr> {
     match &spec.network {
         TaskNetwork::Host => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
@@ -90,7 +90,7 @@ fn own_address(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAdd
 fn address_of(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr> {
     let inside = match &spec.network {
         TaskNetwork::Host => None,
-        // A port that is not published is taken for a port of the container.
+        // An unpublished port is treated as a container port.
         TaskNetwork::Bridge(published) => published.iter().find(|p| p.host_port == port),
     };
     own_address(inside.map_or(port, |p| p.container_port), spec, ip)
@@ -101,7 +101,7 @@ fn request_path(path: Option<&str>) -> String {
     for byte in path.unwrap_or_default().trim_start_matches('/').bytes() {
         match byte {
             0x21..=0x7e => text.push(char::from(byte)),
-            // A raw space or line end would end the request line early.
+            // An unescaped space or newline would terminate the request line early.
             _ => text.push_str(&format!("%{byte:02X}")),
         }
     }

@@ -1,7 +1,7 @@
-//! An image's own health check (`HEALTHCHECK`), for tasks whose app has none.
+//! An image's own health check (`HEALTHCHECK`), for tasks whose app defines none.
 //!
-//! Its result is only shown: an app continues to run if a later image has a check that fails, as
-//! with Docker. The check is kept beside the executor's files, so it survives the agent.
+//! As in Docker, the result is informational: an app keeps running even if a newer image has a
+//! failing check. The check is stored with the executor's files, so it survives an agent restart.
 
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskImage, TaskSpec};
 use bramble_oci::HealthcheckConfig;
@@ -12,7 +12,7 @@ const NANOS_PER_MS: u64 = 1_000_000;
 /// Docker's default for images that set no interval.
 const INTERVAL_MS: u64 = 30_000;
 
-/// The image's check, if the task is to have one.
+/// Returns the image's health check, if it applies to the task.
 pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
     let refused = |image: &TaskImage| {
         image.parameters.iter().any(|(key, _)| key.trim_start_matches('-') == "no-healthcheck")
@@ -45,7 +45,7 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
     })
 }
 
-/// Quote a word for a shell.
+/// Shell-quotes a word.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }

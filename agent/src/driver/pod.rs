@@ -1,5 +1,5 @@
-//! Creates a pod: its shared directories, then one container after the other, each in the network
-//! of the first, which is connected once.
+//! Creates a pod: first its shared directories, then each container in order. All containers join
+//! the first container's network namespace, which is attached to the bridge once.
 
 use super::{ContainerDriver, ManagedContainer, bridge_ports, chain};
 use crate::images::ImageOnDisk;
@@ -24,7 +24,7 @@ pub(super) async fn fetch(
     Ok(images)
 }
 
-/// Creates every container of a pod; none runs yet. If one fails, all are removed.
+/// Creates every container of a pod without starting any. If one fails, all are removed.
 pub(super) async fn create(
     machine: &ContainerDriver,
     pod: &Assignment,

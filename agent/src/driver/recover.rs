@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-/// The state in which one task was found.
+/// The state of a task at recovery.
 enum RecoveredState {
     Live(TaskHandle),
     Ended(ExitRecord),
     Dead,
 }
 
-/// Addresses by task; `None`: the task could not be connected.
+/// IP addresses by task. `None` means the task could not be attached to the network.
 type Addresses = BTreeMap<TaskId, Option<Ipv4Addr>>;
 
-/// Reads every run directory; takes over networks, and removes those that belong to no task.
+/// Recovers the tasks in the run directory, adopts their networks and removes orphaned networks.
 pub(super) async fn recover(
     machine: &ContainerDriver,
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
@@ -37,7 +37,7 @@ pub(super) async fn recover(
     });
     let left = join_all(looks).await;
     let owners = owners(assignments);
-    // The assignment that has the network: that of the task, or of the pod that contains it.
+    // The network belongs to the task's assignment, or to the assignment of its pod.
     let owner = |id: &TaskId| owners.get(id).copied().or(assignments.get(id)).map(Arc::as_ref);
     let mut addresses = adopt_networks(machine, owner, &left).await;
     let mut found = BTreeMap::new();
@@ -59,7 +59,7 @@ async fn inspect(machine: &ContainerDriver, id: &str) -> RecoveredState {
         Ok(Adopted::Live(handle)) => RecoveredState::Live(handle),
         Ok(Adopted::Ended(record)) => RecoveredState::Ended(record),
         Ok(Adopted::Dead) => {
-            // Processes of the container may still run although its executor has exited.
+            // The container's processes may still be running even though its executor has exited.
             clean_runtime(&machine.runtime, &TaskId::new(id)).await;
             RecoveredState::Dead
         }
@@ -71,7 +71,7 @@ async fn inspect(machine: &ContainerDriver, id: &str) -> RecoveredState {
     }
 }
 
-/// Addresses of the running tasks that are still connected; all others are disconnected.
+/// Returns the addresses of running tasks that are still attached, and detaches all other tasks.
 async fn adopt_networks<'a>(
     machine: &ContainerDriver,
     owner: impl Fn(&TaskId) -> Option<&'a Assignment>,
@@ -114,8 +114,8 @@ async fn adopt_live(
     let host_ports = owner.map(|owner| owner.spec.host_ports.clone()).unwrap_or_default();
     let mut made = machine.wrap_container(task_id, handle, host_ports);
     if let Some((owner, ports)) = owner.and_then(|owner| Some((owner, bridge_ports(owner)?))) {
-        // The agent ended between creating the container and connecting it, or its network was
-        // removed.
+        // The address is missing if the agent exited between creating and attaching the container,
+        // or if the container's network was removed.
         let ip = match addresses.get(&owner.task_id) {
             Some(ip) => *ip,
             None => machine.connect(owner, &made.handle, ports).await.map_or_else(

@@ -1,5 +1,5 @@
-//! Creates the container from the agent's specification, through libcontainer. Owns the bundle, the
-//! log pipes and the terminal; must be called from a process with one thread.
+//! Creates the container from the agent's spec using libcontainer. Owns the bundle, the log pipes
+//! and the terminal. Must be called from a single-threaded process.
 
 use super::error::ExecutorError;
 use super::pod_network::Network;
@@ -23,26 +23,26 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-/// Name of the only container below the task's own state root.
+/// ID of the only container under the task's state root.
 pub const CONTAINER_ID: &str = "c";
-/// libcontainer's state, below the task's directory (tmpfs).
+/// libcontainer's state directory, under the task's directory (tmpfs).
 pub const STATE_DIR: &str = "state";
 /// Directory with `config.json`.
 pub const BUNDLE_DIR: &str = "bundle";
 
-/// A created container: its init process waits for the start.
+/// A created container whose init process is waiting to be started.
 pub struct Created {
     pub container: Container,
     pub init: ProcessKey,
-    /// Read ends of stdout and stderr, non-blocking; a terminal has one for both.
+    /// Non-blocking read ends of stdout and stderr. With a terminal, `stdout` carries both.
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
 }
 
-/// Creates the container; its init process waits before it runs the program.
+/// Creates the container. Its init process blocks until the container is started.
 ///
 /// # Errors
-/// The kernel or the image makes a step fail; the error names the step.
+/// A step fails because of the kernel or the image. The error names the step.
 pub fn create(
     spec: &ExecutorSpec,
     secrets: ExecutorSecrets,
@@ -65,8 +65,8 @@ pub fn create(
             seeded.push(directory);
         }
     }
-    // Root can write to every volume, and programs of images often give their data to users of their
-    // own.
+    // Root can write to every volume, and images often chown their data to their own users, so a
+    // seeded volume keeps its ownership when the task runs as root.
     let keeps = |volume| identity.uid == 0 && seeded.contains(&volume);
     for volume in spec.volumes.iter().filter(|volume| !keeps(volume)) {
         chown_to_user(Path::new(volume), &identity);
@@ -87,8 +87,8 @@ pub fn create(
         false => create_with_pipes(builder, &bundle, &identity)?,
     };
     if network.is_some() {
-        // Later commands read this file. The descriptor means nothing to them: they join init's
-        // network.
+        // `exec-in` reads this file later. It joins init's network namespace and cannot use the
+        // descriptor, so rewrite the file without it.
         write_bundle(&bundle, &complete(spec, &identity, &root, &files, None)?)?;
     }
     Ok(created)
@@ -139,7 +139,7 @@ fn create_with_terminal(
     Ok(Created { container, init, stdout: Some(master), stderr: None })
 }
 
-/// Takes one descriptor that was sent over a unix socket.
+/// Receives one file descriptor over a Unix socket.
 ///
 /// # Errors
 /// The socket cannot be read.
@@ -173,8 +173,8 @@ fn init_key(container: &Container) -> Result<ProcessKey, ExecutorError> {
         .ok_or(ExecutorError::OciPart("running init process"))
 }
 
-/// A pipe whose read end never blocks. Its write end belongs to the container's user, because
-/// programs open it again through `/dev/stdout`.
+/// Creates a pipe with a non-blocking read end. The write end is owned by the container's user,
+/// because programs reopen it through `/dev/stdout`.
 fn log_pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
     let (read, write) =
         pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a log pipe"))?;
@@ -196,8 +196,8 @@ fn identity(spec: &ExecutorSpec, root: &Path) -> Result<Identity, ExecutorError>
     Ok(users::resolve(spec.user.as_deref(), &spec.groups, &passwd, &group)?)
 }
 
-/// Fills in what is known only with the root mounted (root path, user, home, working directory),
-/// the shared network and the mounts of secret files.
+/// Completes the OCI config with the values that need the mounted rootfs (root path, user, home,
+/// working directory), the shared network namespace and the secret file mounts.
 fn complete(
     spec: &ExecutorSpec,
     identity: &Identity,
@@ -228,8 +228,8 @@ fn complete(
         .filter_map(Value::as_str)
         .any(|e| e.strip_prefix("HOME=").is_some_and(|home| !home.is_empty()));
     if !has_home {
-        // Without HOME libcontainer would ask libc, whose lookup runs code of the image in this
-        // process.
+        // Without HOME, libcontainer would look it up through libc, which runs code from the image
+        // in this process.
         env.retain(|e| e.as_str() != Some("HOME="));
         env.push(format!("HOME={}", identity.home).into());
     }
@@ -256,8 +256,8 @@ fn write_bundle(bundle: &Path, config: &Spec) -> Result<(), ExecutorError> {
     super::session::write_atomically(&bundle.join("config.json"), &text)
 }
 
-/// The sandbox and the files fetched into it belong to the task's user (as in Mesos), who has to
-/// write there. No process of the task runs yet, so the tree does not change meanwhile.
+/// Chowns the sandbox and its fetched files to the task's user (as in Mesos), so that the task can
+/// write there. No task process is running yet, so the tree cannot change during the walk.
 fn chown_sandbox(sandbox: &str, identity: &Identity) {
     if identity.uid == 0 && identity.gid == 0 {
         return;
@@ -275,11 +275,11 @@ fn chown_sandbox(sandbox: &str, identity: &Identity) {
     }
 }
 
-/// Changes the owner of the directory only (as in Mesos): files in a volume keep the owners that
+/// Changes the owner non-recursively (as in Mesos), so files in a volume keep the owners that
 /// earlier tasks gave them.
 fn chown_to_user(path: &Path, identity: &Identity) {
-    // A file system without owners (FAT, some network disks) still works for tasks that run as
-    // root.
+    // Ignore errors: a file system without ownership (FAT, some network file systems) still works
+    // for tasks that run as root.
     let _unsupported = std::os::unix::fs::lchown(path, Some(identity.uid), Some(identity.gid));
 }
 

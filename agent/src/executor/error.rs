@@ -68,20 +68,20 @@ pub enum ExecutorError {
     NoTerminal,
 }
 
-/// An error with all its causes on one line, for places that show only one line.
+/// Formats an error and all its causes on one line.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
         let inner_text = inner.to_string();
-        // Transparent wrappers have the text of their cause, which is added only once.
+        // A transparent wrapper repeats the text of its cause, so skip duplicates.
         if !text.ends_with(&inner_text) {
             text.push_str(": ");
             text.push_str(&inner_text);
         }
         cause = inner.source();
     }
-    // libcontainer passes this error on as text, after the names of all its steps.
+    // libcontainer stringifies this error and prefixes it with all its steps; strip the prefix.
     match text.find(NO_SUCH_PROGRAM) {
         Some(at) => text.split_off(at),
         None => text,

@@ -1,6 +1,6 @@
-//! Runs one more command in a running container (`bramble exec-in DIR`). Owns the process that
-//! joins it; the command gets the container's user, capabilities, environment and filter, which
-//! libcontainer alone would not set.
+//! Runs an additional command in a running container (`bramble exec-in DIR`). Owns the process that
+//! joins the container. The command gets the container's user, capabilities, environment and
+//! seccomp filter, which libcontainer does not set by itself.
 
 use super::container::{BUNDLE_DIR, CONTAINER_ID, STATE_DIR, read_filter};
 use super::error::{ExecutorError, chain};
@@ -70,7 +70,7 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
         .map_err(|e| ExecutorError::Exec(Box::new(e)))
 }
 
-/// The configuration of the container's own process, with another command line.
+/// Returns the container's OCI process config with the command line replaced.
 fn process_of(config: &Path, exec: &ExecSpec) -> Result<String, ExecutorError> {
     let text = fs::read_to_string(config)
         .map_err(|source| ExecutorError::Read { path: config.to_path_buf(), source })?;

@@ -1,6 +1,6 @@
-//! The lease of a container that must not run twice. Owns the alarm that ends the container, on a
-//! clock that also counts while the host sleeps: a laptop that wakes up must not continue a task
-//! that another node has taken over meanwhile.
+//! Enforces the lease of a container that must not run twice. The timer that stops the container
+//! uses a clock that advances during suspend, so a laptop that wakes up does not resume a task that
+//! another node has since taken over.
 
 use super::error::ExecutorError;
 use crate::clock::{Alarm, uptime_ms};
@@ -10,15 +10,15 @@ use std::time::Duration;
 
 /// A container's lease deadline and the timer that enforces it.
 pub struct Lease {
-    /// Milliseconds of CLOCK_BOOTTIME; 0 = none yet.
+    /// Deadline in CLOCK_BOOTTIME milliseconds, or 0 if no lease has been granted.
     until_ms: u64,
     alarm: Alarm,
-    /// The container was asked to end; a renewal does not change that.
+    /// Set once expiry has begun stopping the container. A renewal does not clear it.
     expired: bool,
 }
 
 impl Lease {
-    /// A lease that has not been granted yet.
+    /// Creates a lease that has not been granted yet.
     ///
     /// # Errors
     /// The kernel cannot create a timer.
@@ -28,7 +28,7 @@ impl Lease {
         Ok(Self { until_ms: 0, alarm, expired: false })
     }
 
-    /// Readable when [`Lease::due`] has to be called.
+    /// Returns a descriptor that becomes readable when [`Lease::due`] must be called.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         self.alarm.as_fd()
     }
@@ -42,12 +42,12 @@ impl Lease {
         self.alarm.set(Some(lease::stop_and_kill_times(until_ms).0));
     }
 
-    /// Returns whether a container may begin to run.
+    /// Returns whether the container may start.
     pub fn may_begin(&self) -> bool {
         !self.expired && lease::may_begin(self.until_ms, uptime_ms())
     }
 
-    /// Returns whether the lease has exited the container.
+    /// Returns whether lease expiry has triggered a stop of the container.
     pub fn is_expired(&self) -> bool {
         self.expired
     }

@@ -1,6 +1,5 @@
-//! One log file of a sandbox, rotated at a size. Owns the file descriptor; must never fail or block
-//! its caller because the disk is full, and never follow a link that the task created in its own
-//! sandbox.
+//! A sandbox log file with size-based rotation. A full disk must never fail or block the caller,
+//! and symlinks that the task creates in its sandbox must never be followed.
 
 use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::Mode;
@@ -23,7 +22,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens `<sandbox>/<name>` for appending; a failure is retried with the next line.
+    /// Opens `<sandbox>/<name>` for appending. A failed open is retried on the next write.
     pub fn open(sandbox: &Path, name: &'static str, rotated: &'static str, limit: u64) -> Self {
         let mut log = Self {
             sandbox: File::open(sandbox).ok(),
@@ -58,21 +57,20 @@ impl LogFile {
                     rest = &rest[count..];
                 }
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-                // Disk full, quota, read-only: the container must continue.
+                // The container must keep running if the disk is full, over quota or read-only.
                 Err(_) => return,
             }
         }
     }
 
-    /// Returns whether the task has removed the file: nobody can read what is written to it
-    /// anymore.
+    /// Returns whether the task has deleted the file, in which case further writes would be lost.
     fn is_unlinked(&self) -> bool {
         let found = self.file.as_ref().and_then(|f| f.metadata().ok());
         found.is_some_and(|meta| meta.nlink() == 0)
     }
 
     fn rotate(&mut self) {
-        // The task may have truncated the file meanwhile; then it need not be rotated.
+        // If the task has truncated the file, it may not need rotating.
         let real = self.file.as_ref().and_then(|f| f.metadata().ok()).map_or(0, |m| m.len());
         if real < self.written {
             self.written = real;
@@ -83,11 +81,11 @@ impl LogFile {
         if let Some(sandbox) = &self.sandbox {
             let dir = Some(sandbox.as_raw_fd());
             match renameat(dir, self.name, dir, self.rotated) {
-                // The task has moved its file away: there is nothing to rename.
+                // ENOENT means the task has moved the file, so there is nothing to rename.
                 Ok(()) | Err(nix::Error::ENOENT) => {}
                 Err(_) if self.file.is_none() => {}
                 Err(_) => {
-                    // A file that grows without limit is worse than losing the old lines.
+                    // Truncate instead: losing old lines is better than unbounded growth.
                     let _full = self.file.as_ref().map(|f| f.set_len(0));
                     self.written = 0;
                     return;
@@ -112,8 +110,8 @@ impl LogFile {
         #[allow(unsafe_code)]
         let file = unsafe { File::from_raw_fd(fd) };
         match file.metadata() {
-            // Opening a pipe or device that the task created would block, or write to another
-            // reader.
+            // Accept only regular files. A pipe or device created by the task could block or
+            // redirect the output.
             Ok(meta) if meta.is_file() => {
                 self.written = meta.len();
                 self.file = Some(file);

@@ -1,7 +1,7 @@
-//! The executor: one small process per container, re-executed from the agent's own binary before
-//! any thread exists. Sole owner of its container's libcontainer state, log pipes and exit
-//! status. Must never start a thread or an async runtime: libcontainer's clone is safe only in a
-//! process with one thread.
+//! The executor: one small process per container, re-executed from the agent's binary before any
+//! thread exists. It is the sole owner of its container's libcontainer state, log pipes and exit
+//! status. It must never start a thread or an async runtime, because libcontainer's clone is safe
+//! only in a single-threaded process.
 
 mod container;
 mod error;
@@ -40,16 +40,16 @@ use std::path::Path;
 
 /// Exit code of an executor whose container could not be created.
 const EXIT_FAILED: i32 = 1;
-/// Exit code of a container that never ran, in its exit record.
+/// Exit code recorded for a container that never ran.
 const CODE_NEVER_RAN: i32 = 128;
 
-/// Runs one container to its end; returns the process's exit code. `task_dir` holds the
-/// specification and receives socket and exit record (see `bramble_protocol::executor`).
+/// Runs one container to completion and returns the executor's exit code. `task_dir` holds the
+/// spec, and the socket and exit record are created there (see `bramble_protocol::executor`).
 pub fn main(task_dir: &Path) -> i32 {
     match prepare(task_dir) {
         Ok((session, spec)) => run(task_dir, session, &spec),
         Err(e) => {
-            // Without a socket only the file can report the error.
+            // There may be no socket yet, so report the error through the exit record.
             let _unwritable = write_exit(task_dir, &never_ran(error::chain(&e)));
             EXIT_FAILED
         }
@@ -61,12 +61,12 @@ struct Session {
     signals: SignalFd,
     peers: Peers,
     secrets: ExecutorSecrets,
-    /// Set while the process runs at a lower priority.
+    /// The nice value to restore, set while the process runs at a lower priority.
     usual_nice: Option<i32>,
 }
 
-/// Binds the host's `/dev` to a directory of a container. libcontainer calls this when the
-/// container has its mounts but not yet its root. Returns the exit code.
+/// Bind-mounts the host's `/dev` onto a directory in a container. libcontainer runs this hook after
+/// setting up the container's mounts and before switching its root. Returns the exit code.
 pub fn devices_main(target: &Path) -> i32 {
     let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
     match mount(Some("/dev"), target, None::<&str>, flags, None::<&str>) {
@@ -124,7 +124,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
             finish(task_dir, &mut peers, record)
         }
         Err(e) => {
-            // The agent sees the connection end, and reads the reason in the record.
+            // The agent sees the connection close and reads the reason from the exit record.
             clean(task_dir, &cgroup, spec);
             let _unwritable = write_exit(task_dir, &never_ran(error::chain(&e)));
             EXIT_FAILED
@@ -144,10 +144,10 @@ fn read_spec(task_dir: &Path) -> Result<ExecutorSpec, ExecutorError> {
     Ok(spec)
 }
 
-/// Removes everything of the container except its sandbox. libcontainer's own delete is not used:
-/// it scans mountinfo a dozen times to find directories that are known here.
+/// Removes all of the container's resources except its sandbox. Avoids libcontainer's delete, which
+/// scans mountinfo a dozen times to find directories that are already known here.
 fn clean(task_dir: &Path, cgroup: &TaskCgroup<'_>, spec: &ExecutorSpec) {
-    // The agent retries what cannot be removed here (a process in uninterruptible sleep).
+    // If cleanup fails (a process in uninterruptible sleep), the agent retries it.
     let killed = cgroup.kill_all();
     session::reap_children();
     let _retried = killed.and_then(|()| cgroup.remove());
@@ -176,7 +176,7 @@ fn fail(task_dir: &Path, peers: &mut Peers, error: &ExecutorError) -> i32 {
 }
 
 fn finish(task_dir: &Path, peers: &mut Peers, record: ExitRecord) -> i32 {
-    // The file is written first: an agent that sees the connection end may read it at once.
+    // Write the record first, because the agent may read it as soon as the connection closes.
     if write_exit(task_dir, &record).is_err() {
         return EXIT_FAILED;
     }

@@ -1,5 +1,5 @@
-//! Connections of the agent to this executor. Owns the listening socket and frames; a slow or
-//! hostile peer must never delay the container.
+//! Agent connections to this executor. Owns the listening socket and the framing. A slow or hostile
+//! peer must never delay the container.
 
 use super::error::ExecutorError;
 use bramble_protocol::codec::{self, FRAME_HEAD_BYTES};
@@ -12,7 +12,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// Maximum number of connections at once; an agent needs one, a restarted agent one more.
+/// Maximum concurrent connections. An agent needs one, and a restarted agent opens another.
 pub const PEERS_MAX: usize = 16;
 /// Largest frame an executor accepts, in bytes; requests are tiny.
 const REQUEST_BYTES_MAX: usize = 4096;
@@ -38,7 +38,7 @@ impl Peers {
         let path = task_dir.join(SOCKET_FILE);
         let failed = |source| ExecutorError::Write { path: path.clone(), source };
         let _absent = fs::remove_file(&path);
-        // A relative path: the full one may be longer than a socket address allows.
+        // Bind by relative path, because the absolute path may be too long for a socket address.
         std::env::set_current_dir(task_dir).map_err(failed)?;
         let before = umask(Mode::S_IRWXG | Mode::S_IRWXO);
         let bound = UnixListener::bind(SOCKET_FILE);
@@ -49,13 +49,13 @@ impl Peers {
         Ok(Self { listener, connected: Vec::new() })
     }
 
-    /// Descriptors to watch: the listener first, then every peer in order.
+    /// Returns the descriptors to poll: the listener, then every peer in order.
     pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         std::iter::once(self.listener.as_fd())
             .chain(self.connected.iter().map(|p| p.stream.as_fd()))
     }
 
-    /// Accepts waiting connections; each gets the current state first.
+    /// Accepts pending connections and sends each the current state.
     pub fn accept(&mut self, state: &FromExecutor) {
         while let Ok((stream, _)) = self.listener.accept() {
             if self.connected.len() == PEERS_MAX {
@@ -71,7 +71,7 @@ impl Peers {
         }
     }
 
-    /// Reads what peers have sent; peers that closed or sent invalid frames are dropped.
+    /// Reads pending requests. Drops peers that have disconnected or sent invalid frames.
     pub fn requests(&mut self) -> Vec<ToExecutor> {
         let mut requests = Vec::new();
         self.connected.retain_mut(|peer| peer.receive(&mut requests));
@@ -138,10 +138,9 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// The executor's end of a connection and the agent's.
+    /// Returns the executor's and the agent's ends of a connection.
     fn connected() -> (Peers, UnixStream) {
-        // Binding changes the working directory of the process, which an executor has for itself
-        // but tests share.
+        // Binding changes the process's working directory, which concurrent tests share.
         static BINDING: Mutex<()> = Mutex::new(());
         let _turn = BINDING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let dir = tempfile::tempdir().expect("temporary directory");

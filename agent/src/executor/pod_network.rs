@@ -8,27 +8,27 @@ use serde_json::Value;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
-/// A network namespace held open.
+/// An open handle to a network namespace.
 pub struct Network {
     namespace: File,
 }
 
 impl Network {
-    /// Opens the network namespace of exactly this process.
+    /// Opens the network namespace of the process identified by `key`.
     ///
     /// # Errors
     /// The process has exited.
     pub fn of(key: ProcessKey) -> Result<Network, ExecutorError> {
         let gone = |_| ExecutorError::NetworkGone { pid: key.pid };
         let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(gone)?;
-        // Checked after opening: while the process lives, no other process can have had its pid.
+        // Check after opening: if the process is still alive, its pid cannot have been reused.
         match process::is_alive(key) {
             true => Ok(Network { namespace }),
             false => Err(ExecutorError::NetworkGone { pid: key.pid }),
         }
     }
 
-    /// Enters the namespace in an OCI configuration that asks for a network namespace.
+    /// Points the OCI config's network namespace entry, if it has one, at this namespace.
     pub fn enter_into(&self, config: &mut Value) {
         let namespaces = config["linux"]["namespaces"].as_array_mut();
         let asked = |kind: &&mut Value| kind["type"] == "network";

@@ -1,5 +1,5 @@
-//! The first process of a container whose program does not reap orphans (`docker run --init`): it
-//! reaps them, passes signals on, and ends with the program's exit code.
+//! PID 1 for a container whose command does not reap orphans (`docker run --init`). It reaps
+//! orphans, forwards signals and exits with the command's exit code.
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -8,11 +8,10 @@ use nix::unistd::{ForkResult, Pid, fork};
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 
-/// Continues as the program in a child process; the calling process becomes the reaper and never
-/// returns.
+/// Forks. The child returns and runs the command; the parent becomes the reaper and never returns.
 ///
 /// # Errors
-/// The container may not create another process.
+/// The container is not allowed to create another process.
 pub fn fork_reaper(leave: fn(i32) -> !) -> nix::Result<()> {
     let all = SigSet::all();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None)?;
@@ -27,7 +26,7 @@ pub fn fork_reaper(leave: fn(i32) -> !) -> nix::Result<()> {
     }
 }
 
-/// Drops all capabilities but one: the reaper only needs to signal processes of any user.
+/// Drops all capabilities except `CAP_KILL`, which the reaper needs to signal any user's processes.
 fn drop_capabilities() {
     const VERSION_3: u32 = 0x2008_0522;
     const KILL: u32 = 1 << 5;
@@ -45,7 +44,7 @@ fn reap(child: Pid, signals: &SigSet) -> i32 {
     loop {
         match signals.wait() {
             Ok(Signal::SIGCHLD) | Err(_) => {}
-            // The child may have exited already; the next loop reports that.
+            // The child may have exited already; `waitpid` below detects that.
             Ok(signal) => drop(kill(child, signal)),
         }
         loop {

@@ -1,5 +1,5 @@
-//! The container's root file system in the executor's own mount namespace. Owns the overlay mount
-//! and reading or creating paths below the root; must never follow an image's symlink out of it.
+//! The container's root file system in the executor's mount namespace. Owns the overlay mount and
+//! all path access under the root. A symlink in an image must never be followed out of the root.
 
 use super::error::ExecutorError;
 use bramble_protocol::executor::RootFs;
@@ -19,7 +19,7 @@ const ACCOUNTS_BYTES_MAX: u64 = 1024 * 1024;
 /// Mounts the root and returns its path.
 ///
 /// # Errors
-/// The kernel refuses the overlay (no overlayfs, or the data disk cannot hold an upper layer).
+/// The overlay mount fails (no overlayfs, or the data disk does not support an upper layer).
 pub fn mount_root(rootfs: &RootFs, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
     match rootfs {
         RootFs::Directory { path } => Ok(PathBuf::from(path)),
@@ -30,16 +30,16 @@ pub fn mount_root(rootfs: &RootFs, task_dir: &Path) -> Result<PathBuf, ExecutorE
     }
 }
 
-/// Unmounts at once, so that nothing holds the upper layer when the agent removes it.
+/// Unmounts immediately, so that nothing holds the upper layer when the agent removes it.
 pub fn unmount_root(rootfs: &RootFs) {
     if let RootFs::Overlay { mountpoint, .. } = rootfs {
-        // The end of the namespace would unmount it too, a moment later.
+        // Ignore errors: destroying the mount namespace also unmounts it, shortly afterwards.
         let _already_gone = umount2(mountpoint.as_str(), MntFlags::MNT_DETACH);
     }
 }
 
-/// mount(2) takes one page of options and splits them at `:` and `,`; short relative names of
-/// symlinks keep 127 layers and any path within that.
+/// mount(2) limits options to one page and splits them at `:` and `,`. Referring to layers through
+/// short relative symlinks makes 127 layers fit, whatever their paths contain.
 fn mount_overlay(
     layers: &[String],
     upper: &str,
@@ -69,8 +69,8 @@ fn mount_overlay(
     };
     let home = PathBuf::from("/");
     nix::unistd::chdir(&names).map_err(failed)?;
-    // `volatile`: the upper layer is removed with the task, so it need not be synced to the SD card
-    // at the end. Kernels before 5.10 do not know the option.
+    // `volatile` skips the final sync to the SD card, since the upper layer is removed with the
+    // task. Kernels before 5.10 do not support the option.
     let mounted = overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
         nix::Error::EINVAL => overlay(&base, mountpoint),
         other => Err(other),
@@ -80,7 +80,7 @@ fn mount_overlay(
 }
 
 fn overlay(options: &str, mountpoint: &str) -> nix::Result<()> {
-    // nodev: device nodes in an image cannot be used, also without a devices cgroup.
+    // nodev makes device nodes in an image unusable, even without a devices cgroup.
     mount(Some("overlay"), mountpoint, Some("overlay"), MsFlags::MS_NODEV, Some(options))
 }
 
@@ -88,7 +88,7 @@ fn write_error(path: &Path, source: io::Error) -> ExecutorError {
     ExecutorError::Write { path: path.to_path_buf(), source }
 }
 
-/// Reads a small text file of the container; empty when it is absent or not a plain file.
+/// Reads a small text file in the container. Returns "" if it is missing or not a regular file.
 pub fn read_account_file(root: &Path, path: &str) -> String {
     let read = || -> io::Result<String> {
         let flags = libc::O_RDONLY | libc::O_CLOEXEC | libc::O_NONBLOCK;
@@ -104,10 +104,10 @@ pub fn read_account_file(root: &Path, path: &str) -> String {
 }
 
 /// Creates a directory and its parents in the container, as Docker does for a missing working
-/// directory; existing ones stay as they are. New ones belong to `uid`:`gid`.
+/// directory. New directories are owned by `uid`:`gid`; existing directories are unchanged.
 ///
 /// # Errors
-/// A part of the path is not a directory, or the disk returns an error.
+/// A path component is not a directory, or an I/O error occurs.
 pub fn create_dir_in_root(root: &Path, path: &Path, uid: u32, gid: u32) -> io::Result<()> {
     let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
     let mut so_far = PathBuf::from("/");
@@ -136,7 +136,7 @@ pub fn directory_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     open_in_root(root, path, libc::O_RDONLY | libc::O_DIRECTORY | libc::O_CLOEXEC)
 }
 
-/// Gives directories of the image the owners and modes they have in its lower layers.
+/// Restores the owners and modes that the image's directories have in its lower layers.
 pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)]) {
     for (path, mode, uid, gid) in owners {
         // If the directory is missing, or the file system has no owners, nothing changes.
@@ -147,11 +147,11 @@ pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)])
     }
 }
 
-/// Creates missing targets of symlinks in the image where a file of the host is mounted over them:
-/// `/etc/localtime` in an image without time zones.
+/// Creates the missing target of a dangling symlink that a host file is mounted over, such as
+/// `/etc/localtime` in an image without time zone data.
 ///
 /// # Errors
-/// The disk returns an error.
+/// An I/O error occurs.
 pub fn make_targets(root: &Path, config: &Spec) -> io::Result<()> {
     for mount in config.mounts().iter().flatten() {
         let binds = mount.source().as_ref().is_some_and(|source| source.is_file());
@@ -162,7 +162,7 @@ pub fn make_targets(root: &Path, config: &Spec) -> io::Result<()> {
         let link = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
         let Ok(link) = open_in_root(root, target, link) else { continue };
         let leads = fs::read_link(format!("/proc/self/fd/{}", link.as_raw_fd()))?;
-        // The target that is written in the link, relative to the link's directory.
+        // Read the link's target, which is relative to the link's directory.
         let leads = fs::read_link(leads)?;
         let leads = target.parent().unwrap_or(Path::new("/")).join(leads);
         if let Some(directory) = leads.parent() {
@@ -191,17 +191,19 @@ fn make_dir(parent: &OwnedFd, name: &std::ffi::OsStr, uid: u32, gid: u32) -> io:
     if made { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Opens a path as the container would see it: symlinks, also absolute ones, stay inside `root`.
+/// Opens a path as the container would see it. Symlinks, even absolute, resolve inside `root`.
 fn open_in_root(root: &Path, path: &Path, flags: i32) -> io::Result<OwnedFd> {
     let root_dir = File::open(root)?;
     let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: open_how is plain integers, for which zero is valid; the kernel wants unused ones 0.
+    // SAFETY: open_how is plain integers, for which zero is valid; the kernel requires unused
+    // fields to be 0.
     #[allow(unsafe_code)]
     let mut how: libc::open_how = unsafe { std::mem::zeroed() };
     how.flags = flags as u64;
     how.mode = if flags & libc::O_CREAT == 0 { 0 } else { 0o644 };
     how.resolve = libc::RESOLVE_IN_ROOT | libc::RESOLVE_NO_MAGICLINKS;
-    // SAFETY: the directory, the string and the structure outlive the call; the size is theirs.
+    // SAFETY: the directory, the string and the struct outlive the call, and the size matches the
+    // struct.
     #[allow(unsafe_code)]
     let fd = unsafe {
         libc::syscall(

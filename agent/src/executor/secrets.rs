@@ -1,7 +1,7 @@
-//! A container's secrets, from the agent's pipe to the container and to later commands in it.
+//! Delivers secrets from the agent's pipe to the container and to commands exec'd in it.
 //!
-//! They are stored in a tmpfs that is mounted only in the executor's own namespace: it is on no
-//! disk, the host's other processes do not see it, and it is gone when the executor ends.
+//! Secrets are stored in a tmpfs mounted only in the executor's mount namespace. They never reach a
+//! disk, are hidden from other host processes, and disappear when the executor exits.
 
 use super::error::ExecutorError;
 use super::users::Identity;
@@ -16,19 +16,19 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 
-/// Where the tmpfs is mounted, below the task's directory.
+/// Mount point of the tmpfs, under the task's directory.
 const DIR: &str = "secrets";
-/// File of the tmpfs with the secret environment, for later commands in the container.
+/// File in the tmpfs that holds the secret environment variables for exec'd commands.
 const ENV_FILE: &str = "env";
-/// Bytes that a file may take besides its content: the largest page size there is.
+/// Per-file overhead in bytes: the largest possible page size.
 const PAGE_BYTES: usize = 64 * 1024;
-/// Owner may read, nobody may do anything else.
+/// Read-only, and only for the owner.
 const FILE_MODE: u32 = 0o400;
 
-/// Reads the secrets that the agent sends on standard input, if the specification announces them.
+/// Reads the secrets that the agent sends on stdin, if the spec says there are any.
 ///
 /// # Errors
-/// The agent ended before it had sent everything.
+/// The agent exited before sending all of them.
 pub fn receive(spec: &ExecutorSpec) -> Result<ExecutorSecrets, ExecutorError> {
     if !spec.secrets {
         return Ok(ExecutorSecrets::default());
@@ -42,10 +42,10 @@ pub fn receive(spec: &ExecutorSpec) -> Result<ExecutorSecrets, ExecutorError> {
     secrets.map_err(|source| ExecutorError::Decode { path, source })
 }
 
-/// Writes secrets into their tmpfs; returns the mounts that show the files in the container.
+/// Writes secrets to their tmpfs and returns the mounts that expose the files in the container.
 ///
 /// # Errors
-/// The kernel refuses the mount or a file.
+/// Mounting the tmpfs or writing a file fails.
 pub fn place(
     secrets: &ExecutorSecrets,
     identity: &Identity,
@@ -75,15 +75,15 @@ pub fn place(
     Ok(mounts)
 }
 
-/// Unmounts at once; the end of the namespace would unmount it too, a moment later.
+/// Unmounts the tmpfs immediately, without waiting for the mount namespace to be destroyed.
 pub fn remove(task_dir: &Path) {
     let _not_there_or_gone = umount2(&task_dir.join(DIR), MntFlags::MNT_DETACH);
 }
 
-/// The secret environment of a container that runs, as seen from another process.
+/// Reads a running container's secret environment from outside its executor.
 ///
 /// # Errors
-/// Its executor has exited.
+/// The executor has exited.
 pub fn env_of_running(task_dir: &Path) -> Result<Vec<(String, Secret)>, ExecutorError> {
     let pid_file = task_dir.join(PID_FILE);
     let executor: ProcessKey = read(&pid_file)?;
@@ -94,7 +94,8 @@ pub fn env_of_running(task_dir: &Path) -> Result<Vec<(String, Secret)>, Executor
     let within = task_dir.strip_prefix("/").unwrap_or(task_dir);
     let root = PathBuf::from(format!("/proc/{}/root", executor.pid));
     let env = read(&root.join(within).join(DIR).join(ENV_FILE));
-    // Checked after reading: only an executor that still lives proves that the file was its own.
+    // Check after reading: if the executor is still alive, its pid was not reused and the file was
+    // its own.
     if process::is_alive(executor) { env } else { Err(gone()) }
 }
 

@@ -1,5 +1,5 @@
-//! New volumes begin with the files that the image has at that path, with owners, modes, links and
-//! times, as `docker run` copies them.
+//! Populates a new volume with the image's files at the mount path, preserving owners, modes,
+//! symlinks and modification times, as `docker run` does.
 
 use super::rootfs;
 use std::fs::{self, File, Metadata};
@@ -8,18 +8,18 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-/// Fills a directory from a path of the container, if it is empty and the container has that path.
-/// Returns false if the container has no such path; otherwise the directory keeps its owner.
+/// Copies a container path into `directory` if the directory is empty. Returns false if there is no
+/// such path to copy; otherwise the directory's owner should be left unchanged.
 ///
 /// # Errors
-/// The disk is full or returns an error.
+/// The disk is full or an I/O error occurs.
 pub fn fill(root: &Path, inside: &Path, directory: &Path) -> io::Result<bool> {
     fs::create_dir_all(directory)?;
     if fs::read_dir(directory)?.next().is_some() {
         return Ok(true);
     }
     let Ok(source) = rootfs::directory_in_root(root, inside) else { return Ok(false) };
-    // Read through the descriptor: a link in the image cannot lead elsewhere meanwhile.
+    // Read through the descriptor, so that a symlink in the image cannot redirect the copy.
     let source = PathBuf::from(format!("/proc/self/fd/{}", source.as_raw_fd()));
     let mut left = vec![(source.clone(), directory.to_path_buf())];
     while let Some((from, to)) = left.pop() {
@@ -49,7 +49,7 @@ fn copy_metadata(target: &Path, seen: &Metadata) -> io::Result<()> {
     if seen.is_symlink() {
         return Ok(());
     }
-    // After the owner: changing the owner clears the setuid and setgid bits.
+    // Set the mode after the owner, because chown clears the setuid and setgid bits.
     fs::set_permissions(target, fs::Permissions::from_mode(seen.mode() & 0o7777))?;
     if seen.is_file() {
         File::options().write(true).open(target)?.set_modified(seen.modified()?)?;

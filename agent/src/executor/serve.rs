@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 8 * 1024;
 const CHUNKS_PER_ITERATION: usize = 16;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
-/// Reported for a container that was to start without a lease.
+/// Failure reported when a container is asked to start without a valid lease.
 const NO_LEASE: &str = "cannot start without a valid lease";
 /// The pid of the host's init process, which signals a shutdown.
 const SYSTEM_INIT: u32 = 1;
@@ -50,7 +50,7 @@ pub struct Service<'a> {
     stop: Option<Stop>,
     /// `None`: the container needs no lease.
     lease: Option<Lease>,
-    /// The container ended only because its lease ran out.
+    /// Whether lease expiry was the only reason that the container stopped.
     lease_over: bool,
     exit_code: Option<i32>,
     failure: Option<String>,
@@ -96,10 +96,10 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Serves until init has exited.
+    /// Runs the event loop until init exits.
     ///
     /// # Errors
-    /// poll(2) fails: the caller kills the container.
+    /// poll(2) fails. The caller then kills the container.
     pub fn run(mut self) -> Result<LoopExit, ExecutorError> {
         // Init may have exited, or the agent connected, before the first poll.
         self.reap();
@@ -131,14 +131,13 @@ impl<'a> Service<'a> {
             vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
         let pipes = self.streams.iter().filter_map(|s| s.pipe.as_ref());
         watched.extend(pipes.map(|p| PollFd::new(p.as_fd(), PollFlags::POLLIN)));
-        // The descriptor only ends the poll; every turn checks the lease. Before the container
-        // runs, none is due.
+        // This descriptor only wakes the poll; every iteration checks the lease. The lease is not
+        // enforced until the container runs.
         let lease = self.lease.as_ref().filter(|_| self.running);
         watched.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
         watched.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
         let timeout = match self.stop.as_ref().and_then(Stop::next_poll) {
-            // Rounded up: poll would return at once until the last fraction of a millisecond is
-            // over.
+            // Round up, or poll would spin during the last fraction of a millisecond.
             Some(left) => {
                 PollTimeout::try_from(left.as_millis() as u32 + 1).unwrap_or(PollTimeout::MAX)
             }
@@ -212,7 +211,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// A container that does not run yet is not checked: it cannot start without a lease.
+    /// Enforces the lease of a running container. `start` checks the lease before that.
     fn check_lease(&mut self) {
         if !self.running {
             return;
@@ -240,8 +239,8 @@ impl<'a> Service<'a> {
     fn handle_signals(&mut self) {
         while let Ok(Some(info)) = self.signals.read_signal() {
             let asked = info.ssi_signo == Signal::SIGTERM as u32;
-            // A SIGTERM from another process (`pkill bramble`) must not stop apps. One from init
-            // does: a shutdown would otherwise wait for the executor until its time limit.
+            // A SIGTERM from another process (`pkill bramble`) must not stop apps. A SIGTERM from
+            // init does, or host shutdown would wait for the executor until it times out.
             if asked && info.ssi_pid == SYSTEM_INIT {
                 self.handle_request(ToExecutor::Stop {
                     grace_ms: SHUTDOWN_GRACE.as_millis() as u64,
@@ -266,8 +265,8 @@ impl<'a> Service<'a> {
     }
 
     fn finish(mut self) -> LoopExit {
-        // Counted before the cgroup is removed. All other processes of the container ended with
-        // init's pid namespace, so the pipes hold all output there will be.
+        // Read the OOM count before the cgroup is removed. All other container processes died with
+        // init's pid namespace, so the pipes already hold all remaining output.
         let oom = self.cgroup.oom_kills() > 0;
         for stream in &mut self.streams {
             stream.drain(usize::MAX);

@@ -1,5 +1,5 @@
-//! The executor as a process: its session, signals, standard streams, mount namespace. Owns
-//! process-wide state and is called once, before anything else.
+//! Process setup for the executor: session, signals, standard streams and mount namespace. Changes
+//! process-wide state, and runs once before anything else.
 
 use super::error::ExecutorError;
 use crate::runtime::process;
@@ -21,7 +21,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Checks for exited children before giving up: about one second.
+/// Maximum number of polls for exited children, about one second in total.
 const REAP_TRIES_MAX: u32 = 500;
 /// Interval between checks.
 const REAP_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -30,15 +30,15 @@ fn step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
     move |source| ExecutorError::Process { step, source }
 }
 
-/// Leaves the terminal and takes over signals; returns the descriptor that reports SIGCHLD and
+/// Detaches from the terminal and sets up signal handling. Returns a signalfd for SIGCHLD and
 /// SIGTERM.
 ///
 /// # Errors
-/// The kernel refuses a signal set, which does not happen on a healthy machine.
+/// A signal system call fails, which does not happen on a healthy host.
 pub fn begin() -> Result<SignalFd, ExecutorError> {
     // Fails only for a group leader, which has no terminal here.
     let _leader = nix::unistd::setsid();
-    // Started through /proc/self/exe, the process would be listed as `exe`.
+    // The process is started through /proc/self/exe and would otherwise be listed as `exe`.
     let _cosmetic = nix::sys::prctl::set_name(c"bramble-exec");
     const IGNORED: [Signal; 7] = [
         Signal::SIGINT,
@@ -83,16 +83,16 @@ pub fn restore_priority(nice: i32, init_pid: i32) {
     }
 }
 
-/// Drops supplementary groups: libcontainer keeps those of the calling process when a container
-/// names none, and root in a shell is often a member of `docker` or `sudo`.
+/// Drops supplementary groups. libcontainer keeps the caller's groups when a container specifies
+/// none, and root in a shell is often a member of `docker` or `sudo`.
 ///
 /// # Errors
-/// Not root.
+/// The process is not root.
 pub fn drop_groups() -> Result<(), ExecutorError> {
     nix::unistd::setgroups(&[]).map_err(step("failed to drop supplementary groups"))
 }
 
-/// Writes this process's key, before any other file.
+/// Writes this process's key to the PID file. Must run before any other file is written.
 ///
 /// # Errors
 /// The run directory cannot be written.
@@ -106,10 +106,10 @@ pub fn write_pid(task_dir: &Path) -> Result<(), ExecutorError> {
     Ok(())
 }
 
-/// Writes a file so that readers see all of it or nothing.
+/// Writes a file atomically.
 ///
 /// # Errors
-/// The file system refuses.
+/// The file cannot be written or renamed.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> {
     let temporary = path.with_extension("new");
     let write = || -> std::io::Result<()> {
@@ -125,8 +125,8 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> 
     write().map_err(|source| ExecutorError::Write { path: path.to_path_buf(), source })
 }
 
-/// Points stdin and stdout at `/dev/null` and stderr at the task's own log file. Closing stdout
-/// also tells the agent that the socket is there.
+/// Redirects stdin and stdout to `/dev/null` and stderr to the task's executor log. Closing stdout
+/// also signals to the agent that the socket is ready.
 ///
 /// # Errors
 /// `/dev/null` or the run directory cannot be opened.
@@ -156,8 +156,8 @@ pub fn unshare_mounts() -> Result<(), ExecutorError> {
         .map_err(step("failed to disable mount propagation to the host"))
 }
 
-/// Reaps processes that a failed creation left as our children. Otherwise they would keep their pid
-/// namespace, and so the container, until the host's init reaps them.
+/// Reaps child processes left by a failed container creation. Otherwise they would keep their pid
+/// namespace, and so the container, alive until the host's init reaps them.
 pub fn reap_children() {
     for _ in 0..REAP_TRIES_MAX {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {

@@ -9,18 +9,18 @@ use nix::unistd::Pid;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Interval of checking the processes that handle the signal.
+/// Poll interval for the processes that handle the signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a process that only blocks the signal is checked before it counts as handling it.
+/// Number of checks for which a process must keep blocking the signal to count as handling it.
 const BLOCKED_CHECKS: u32 = 4;
-/// Interval between of these checks.
+/// Interval between those checks.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A stop in progress.
 pub struct Stop {
     deadline: Instant,
-    /// Processes that handle the signal; once all are gone, the rest is killed.
+    /// Processes that handle the signal. Once they have all exited, the rest are killed.
     awaited: Vec<ProcessKey>,
     killed: bool,
 }
@@ -42,8 +42,8 @@ impl Stop {
             false => vec![target.init.pid],
         };
         let awaited = handlers(&asked, target.signal);
-        // If no process handles the signal, SIGKILL follows at once; a shell that outlived its
-        // child for a moment would run its next command.
+        // If no process handles the signal, skip it and send only SIGKILL. Otherwise a shell that
+        // briefly outlived its child would run its next command.
         if let (Ok(signal), false) = (Signal::try_from(target.signal), awaited.is_empty()) {
             for pid in asked {
                 let _gone = kill(Pid::from_raw(pid), signal);
@@ -68,22 +68,24 @@ impl Stop {
         }
         let over = Instant::now() >= self.deadline;
         if over || !self.awaited.iter().any(|key| process::is_alive(*key)) {
-            // This does not wait: the loop notices that init ended, and reads the remaining output.
+            // No need to wait here: the event loop detects init's exit and drains the output.
             let _gone = process::kill(target.init);
             target.cgroup.kill_once();
             self.killed = true;
         }
     }
 
-    /// Time until [`Stop::poll`] is due; `None` once everything was killed.
+    /// Returns the time until the next [`Stop::poll`], or `None` once the container has been
+    /// killed.
     pub fn next_poll(&self) -> Option<Duration> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         (!self.killed).then(|| left.min(POLL_INTERVAL))
     }
 }
 
-/// Those of `pids` that handle `signal`. A process that only blocks it must do so at every check: a
-/// shell blocks all signals for a moment while it forks, and cannot use a grace period.
+/// Returns the processes in `pids` that handle `signal`. A process that only blocks the signal must
+/// do so at every check, because a shell briefly blocks all signals while forking but makes no use
+/// of a grace period.
 fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
     let handled = |pid: &i32| process::handling(*pid, signal);
     let mut found: Vec<i32> =
@@ -99,7 +101,7 @@ fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
 }
 
 fn after(grace: Duration) -> Instant {
-    // A grace longer than the clock can represent means "a very long time".
+    // Cap the grace period so that the deadline cannot overflow the clock.
     const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
     Instant::now() + grace.min(FAR)
 }

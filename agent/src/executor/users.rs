@@ -1,10 +1,9 @@
-//! The user that a container runs as, from the text of its own `passwd` and `group` files. Pure;
-//! libc's lookups are not used because in a static binary they load the image's NSS plugins as
-//! root.
+//! Resolves a container's user from the contents of its `passwd` and `group` files. Does no I/O.
+//! Avoids libc's lookups, which in a static binary would load the image's NSS plugins as root.
 
 use thiserror::Error;
 
-/// Largest uid or gid: for the kernel the number above means "unchanged".
+/// Largest valid uid or gid. The kernel treats `u32::MAX` as "unchanged".
 const ID_MAX: u32 = u32::MAX - 1;
 
 #[derive(Debug, PartialEq, Eq, Error)]
@@ -32,10 +31,10 @@ struct PasswdLine<'a> {
 }
 
 /// Resolves `user` (`None` = root) as Docker does: an unknown number is allowed, an unknown name is
-/// not, and a named group replaces the supplementary groups.
+/// not, and an explicit group replaces the supplementary groups.
 ///
 /// # Errors
-/// A name that is in neither file.
+/// A user or group name is not found.
 pub fn resolve(
     user: Option<&str>,
     extra_groups: &[String],
@@ -70,8 +69,8 @@ pub fn resolve(
         groups.push(group_id(extra, group)?);
     }
     if gid != 0 || !groups.is_empty() {
-        // The kernel checks a file's group against this list only if it is set; a process could
-        // drop a primary group that is not in the list with setgid (CVE-2022-36109).
+        // Add the primary group to the supplementary groups. Otherwise a process could drop it with
+        // setgid and bypass group-based file restrictions (CVE-2022-36109).
         groups.push(gid);
     }
     groups.sort_unstable();

@@ -1,6 +1,6 @@
-//! The last steps inside the container before its program: what libcontainer calls in the init
-//! (or exec'd) process. Owns the seccomp filter, signal dispositions, the parent-death signal and
-//! execve; must never allocate noticeably, since it runs under the container's memory limit.
+//! The final steps before a container's command runs, which libcontainer calls in the init (or
+//! exec'd) process. Owns the seccomp filter, signal dispositions, the parent-death signal and
+//! execve. Must keep allocations small, because it runs under the container's memory limit.
 
 use super::reaper;
 use bramble_protocol::secret::Secret;
@@ -16,24 +16,24 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Exit codes of shells and Docker for a program that cannot be run or is not there.
+/// Exit codes that shells and Docker use for "cannot execute" and "command not found".
 const EXIT_CANNOT_RUN: i32 = 126;
 pub const EXIT_NOT_FOUND: i32 = 127;
-/// Error text for a program that does not exist. libcontainer passes errors on as text only.
+/// Error text for a missing executable. libcontainer propagates errors only as strings.
 pub const NO_SUCH_PROGRAM: &str = "no such program";
 /// Highest signal number with a disposition.
 const SIGNAL_MAX: i32 = 64;
 /// Bytes of one `sock_filter`.
 const INSTRUCTION_BYTES: usize = 8;
 
-/// Runs the specification's program under a compiled filter.
+/// Runs the spec's command under a compiled seccomp filter.
 #[derive(Clone)]
 pub struct Workload {
     /// Raw `sock_filter` array; empty = unconfined.
     filter: Rc<Vec<u8>>,
     /// Secret environment variables, which are written to no file.
     secrets: Rc<Vec<(String, Secret)>>,
-    /// The program runs as a child of the first process, which reaps orphans and passes signals on.
+    /// Whether the command runs as a child of a PID 1 that reaps orphans and forwards signals.
     init: bool,
 }
 
@@ -50,11 +50,12 @@ impl Workload {
 
 impl Executor for Workload {
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        // Here the process already has the container's user and capabilities: a later change of
-        // credentials would clear this signal. It is set before the container counts as created.
+        // Set the parent-death signal here: the process already has the container's user and
+        // capabilities (a later credential change would clear it), and the container is not yet
+        // reported as created.
         die_with_parent();
-        // Now, not at execve: a stop in between would take the signals that the executor blocks for
-        // signals that the program handles.
+        // Reset signals now instead of at execve. A stop in between would mistake the signals that
+        // the executor blocks for signals that the command handles.
         reset_signals();
         let (args, path) = program(spec).ok_or_else(|| invalid("no command".to_string()))?;
         match find(&args[0], path) {
@@ -94,8 +95,8 @@ impl Executor for Workload {
         if self.init {
             reaper::fork_reaper(fail).map_err(|error| ExecutorError::Other(error.to_string()))?;
         }
-        // execvp runs a script without `#!` through /bin/sh, as shells and Docker do; the path is
-        // absolute or relative with a slash, so it searches nothing again.
+        // execvp runs a script without `#!` through /bin/sh, as shells and Docker do. The path
+        // contains a slash, so PATH is not searched again.
         let Err(refused) = nix::unistd::execvp(&file, &argv);
         // Stderr goes to the task's log, which is the first place its owner checks.
         eprintln!("cannot run {}: {refused}", file.to_string_lossy());
@@ -155,7 +156,7 @@ fn die_with_parent() {
 /// Resets all signals to default and unblocks them: ignored signals survive execve.
 fn reset_signals() {
     for signal in 1..=SIGNAL_MAX {
-        // SAFETY: SIG_DFL installs no handler; numbers that cannot change are refused by errno.
+        // SAFETY: SIG_DFL installs no handler; signals that cannot be changed just return an error.
         #[allow(unsafe_code)]
         unsafe {
             libc::signal(signal, libc::SIG_DFL);
@@ -189,7 +190,7 @@ fn install_seccomp_filter(filter: &[u8]) -> std::io::Result<()> {
 
 /// Exits without running destructors or flushing buffers, which are copies of the executor's.
 fn fail(code: i32) -> ! {
-    // SAFETY: _exit only ends this process.
+    // SAFETY: _exit only terminates this process.
     #[allow(unsafe_code)]
     unsafe {
         libc::_exit(code)

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::SystemTime;
 
-/// Bytes kept at most (Mesos' default).
+/// Maximum cache size in bytes (Mesos' default).
 const CACHE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// Files kept at most.
+/// Maximum number of cached files.
 const CACHE_FILES_MAX: usize = 1024;
 
 type DownloadLock = Arc<tokio::sync::Mutex<()>>;
@@ -39,7 +39,7 @@ impl Cache {
         Ok(cache)
     }
 
-    /// The lock for downloads of a URI: one at a time.
+    /// Returns the lock that serializes downloads of a URI.
     pub(super) fn download_lock(&self, uri: &str) -> DownloadLock {
         let mut turns = self.download_locks.lock().unwrap_or_else(PoisonError::into_inner);
         turns.retain(|_, turn| turn.strong_count() > 0);
@@ -51,18 +51,18 @@ impl Cache {
         turn
     }
 
-    /// Links the cached file of a URI to `to`; false when there is none.
+    /// Hard-links the cached file for a URI to `to`. Returns false on a cache miss.
     pub(super) fn get(&self, uri: &str, to: &Path) -> bool {
         let kept = self.path(uri);
         if std::fs::hard_link(&kept, to).is_err() {
             return false;
         }
-        // The time only decides which file is removed first.
+        // Ignore errors: the modification time affects only the eviction order.
         let _ = File::open(&kept).and_then(|file| file.set_modified(SystemTime::now()));
         true
     }
 
-    /// Keeps a file in the cache. If that fails, the file is fetched again next time.
+    /// Adds a file to the cache. If that fails, the file is downloaded again next time.
     pub(super) fn put(&self, uri: &str, from: &Path) {
         let kept = self.path(uri);
         let _ = std::fs::remove_file(&kept);
@@ -76,7 +76,7 @@ impl Cache {
         self.dir.join(hex::encode(Sha256::digest(uri.as_bytes())))
     }
 
-    /// Removes the least recently used files until the rest is within the limits.
+    /// Evicts the least recently used files until the cache is within its limits.
     fn evict(&self) {
         let Ok(entries) = std::fs::read_dir(&self.dir) else { return };
         let mut files: Vec<(SystemTime, u64, PathBuf)> = entries

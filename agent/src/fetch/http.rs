@@ -12,7 +12,7 @@ use thiserror::Error;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit between two parts of a body, not for the whole.
+/// Timeout for each read, not for the whole body.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIRECTS_MAX: usize = 10;
 const WRITE_BUFFER_BYTES: usize = 512 * 1024;

@@ -1,8 +1,9 @@
-//! Files that a task needs in its sandbox before it starts (Marathon's `fetch`, earlier `uris`).
+//! Fetches the artifacts that a task needs in its sandbox before it starts (Marathon's `fetch`,
+//! formerly `uris`).
 //!
-//! Owns their sources, the limits of size and time, the cache, and where each file goes in the
-//! sandbox. Never writes outside a sandbox and the agent's own directory: `image-tools` resolves
-//! paths and unpacks archives.
+//! Owns the sources, size and time limits, the cache, and each file's destination in the sandbox.
+//! Never writes outside a sandbox or the agent's directory. `bramble-oci` resolves paths and
+//! extracts archives.
 
 mod cache;
 mod http;
@@ -21,9 +22,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Largest file that is fetched, however much room the disk has, in bytes.
+/// Maximum file size in bytes, regardless of free disk space.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
-/// Maximum time one file may take.
+/// Maximum download time per file.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MODE_FILE: u32 = 0o644;
 const MODE_EXECUTABLE: u32 = 0o755;
@@ -32,7 +33,7 @@ const ANY_EXECUTE_BIT: u32 = 0o111;
 /// Reports the progress of a fetch to the user.
 pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
-/// A file that could not be fetched. The text names it; passwords in URIs are left out.
+/// A file could not be fetched. The message includes the URI with its credentials redacted.
 #[derive(Debug, Error)]
 #[error("failed to fetch {uri}")]
 pub struct FetchError {
@@ -101,10 +102,10 @@ fn check_log_files(sandbox: &Path) -> Result<(), FetchFailure> {
 }
 
 impl Fetcher {
-    /// Opens the fetcher below `dir` and removes incomplete files of an earlier process.
+    /// Opens the fetcher in `dir` and removes partial downloads left by a previous process.
     ///
     /// # Errors
-    /// The disk returns an error.
+    /// An I/O error occurs.
     pub fn open(dir: &Path, allow_files: bool) -> Result<Self, OpenError> {
         let failed = |path: &Path| {
             let path = path.to_path_buf();
@@ -118,10 +119,10 @@ impl Fetcher {
         })
     }
 
-    /// Fetches files into a sandbox, one after the other. The future may be dropped at any point.
+    /// Fetches files into a sandbox sequentially. Cancel-safe.
     ///
     /// # Errors
-    /// For the first file that cannot be fetched; those before it stay in the sandbox.
+    /// Stops at the first file that cannot be fetched. Earlier files remain in the sandbox.
     pub async fn fetch(
         &self,
         wanted: &[Fetch],
@@ -205,7 +206,7 @@ impl Fetcher {
         if !wanted.cache {
             return self.transfer(url, progress).await;
         }
-        // Tasks of one app on one node download a file once.
+        // Hold the lock so that concurrent tasks on this node download the file only once.
         let turn = self.cache.download_lock(&wanted.uri);
         let _turn = turn.lock().await;
         let staged = self.staging.name();

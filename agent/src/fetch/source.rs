@@ -43,10 +43,10 @@ impl Source {
         }
     }
 
-    /// The last part of the path: the file's name in the sandbox.
+    /// Returns the last path segment, which is the file's name in the sandbox.
     pub(super) fn file_name(&self) -> Result<String, SourceError> {
         let path = match self {
-            // Without query and fragment, which are not part of the name.
+            // The query and fragment are not part of the name.
             Source::Http(url) => url.path(),
             Source::File(path) => path.to_str().ok_or(SourceError::NoName)?,
         };
@@ -58,12 +58,11 @@ impl Source {
     }
 }
 
-/// A URI for messages: without user name and password.
+/// Returns the URI without its user name and password, for use in messages.
 pub(super) fn redacted(uri: &str) -> String {
     match Url::parse(uri) {
         Ok(mut url) if !url.username().is_empty() || url.password().is_some() => {
-            // Fails for URLs that can have neither a user nor a password; then there is nothing to
-            // hide.
+            // These fail only for URLs that cannot contain credentials, which need no redaction.
             let _ = url.set_username("");
             let _ = url.set_password(None);
             url.to_string()

@@ -1,6 +1,6 @@
-//! Temporary files of downloads: each is removed when its handle is dropped.
+//! Temporary files for downloads. Each file is removed when its handle is dropped.
 //!
-//! Owns one directory, emptied when it is opened. Never holds anything that must be kept.
+//! The staging directory is emptied on open, so it must never hold anything persistent.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub(super) struct Staging {
     next: AtomicU64,
 }
 
-/// A path that nothing else uses. A file there is removed on drop, unless it was moved away.
+/// A unique temporary path. The file is removed on drop, unless it has been moved.
 pub(super) struct Staged(PathBuf);
 
 impl Staging {
@@ -45,13 +45,13 @@ impl Staged {
 
 impl Drop for Staged {
     fn drop(&mut self) {
-        // The file is absent if it was moved into a sandbox; if removal fails, the next opening
-        // removes it.
+        // The file no longer exists if it was moved into a sandbox. If removal fails, the next
+        // `Staging::open` cleans it up.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Tells work on another thread to stop when this is dropped.
+/// Signals work on another thread to stop when dropped.
 #[derive(Default)]
 pub(super) struct StopOnDrop(Stop);
 

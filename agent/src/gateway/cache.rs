@@ -12,9 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const TABLE_FILE: &str = "services.cbor";
-/// The certificates for HTTPS, encrypted, as their private keys are among them.
+/// The HTTPS certificates. The file is encrypted because it includes their private keys.
 const CERTIFICATES_FILE: &str = "certificates.sealed";
-/// Purpose of the key that encrypts them.
+/// Key derivation label for the encryption key.
 const PURPOSE: &str = "certificates of the gateway";
 
 /// The on-disk cache of the service table and certificates.
@@ -28,20 +28,20 @@ impl GatewayCache {
         GatewayCache { directory: directory.into(), key: node.sealing_key(PURPOSE) }
     }
 
-    /// The table of the last run; an empty one if it cannot be read.
+    /// Returns the cached service table, or an empty table if it cannot be read.
     pub fn table(&self) -> ServiceTable {
         let bytes = fs::read(self.directory.join(TABLE_FILE)).ok();
         bytes.and_then(|bytes| codec::from_bytes(&bytes).ok()).unwrap_or_default()
     }
 
-    /// The certificates of the last run; none if they cannot be read.
+    /// Returns the cached certificates, or none if they cannot be read.
     pub fn certificates(&self) -> BTreeMap<String, Secret> {
         let sealed = fs::read(self.directory.join(CERTIFICATES_FILE)).ok().map(Sealed);
         let opened = sealed.and_then(|sealed| self.key.open(&[], &sealed).ok());
         opened.and_then(|bytes| codec::from_bytes(bytes.expose()).ok()).unwrap_or_default()
     }
 
-    /// Writes both for the next start.
+    /// Saves the table and certificates for the next start.
     pub fn save(&self, table: &ServiceTable, certificates: &BTreeMap<String, Secret>) {
         let written = codec::to_bytes(table).map_err(io::Error::other);
         if let Err(error) = written.and_then(|bytes| self.replace(TABLE_FILE, &bytes)) {
@@ -54,7 +54,8 @@ impl GatewayCache {
         }
     }
 
-    /// The files are small and can be made again, so they are not synced: an idle node writes nothing.
+    /// Replaces a file without fsync, since the files are small and can be regenerated. An idle
+    /// node writes nothing.
     fn replace(&self, file: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.directory.join(file);
         let new = path.with_extension("new");

@@ -24,10 +24,10 @@ impl Claims {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Claims all of these for a task, or none.
+    /// Claims all of the given devices for a task, or none of them.
     ///
     /// # Errors
-    /// Another task has one of them.
+    /// Another task holds one of the devices.
     pub fn claim(&self, task_id: &TaskId, devices: &[TaskDevice]) -> Result<(), InUse> {
         if devices.is_empty() {
             return Ok(());

@@ -1,8 +1,7 @@
-//! This node's hardware and its condition, as the kernel's sysfs shows them: devices that tasks can
-//! be given, and readings of voltage, temperature and wear.
+//! Reads this node's hardware from sysfs: devices that can be assigned to tasks, and voltage,
+//! temperature and disk wear.
 //!
-//! Owns reading sysfs. Decides nothing: other modules place tasks and end them when a device is
-//! gone.
+//! This module only reports. Other modules schedule tasks and stop them when a device disappears.
 
 mod claims;
 mod scan;
@@ -23,16 +22,15 @@ use tokio::sync::watch;
 /// Interval between readings. A USB device that was moved to another port becomes usable after this
 /// time.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Newly plugged devices are read again after this pause, until two readings agree: the driver may
-/// still be loading, and the port that the task needs appears only with it.
+/// Delay between rescans after a device is plugged in, until two scans agree. The driver may still
+/// be loading, and the port that a task needs appears only once it has loaded.
 const SETTLE_DELAY: Duration = Duration::from_millis(700);
-/// A device that comes and goes all the time must not delay reports of the others.
+/// Limits the rescans, so that a flapping device does not delay reports of other devices.
 const SETTLE_POLLS_MAX: u32 = 5;
-/// A temperature is reported again when it has changed by this many degrees: each report goes to
-/// the leader.
+/// Minimum temperature change in degrees that is reported, since every report goes to the leader.
 const TEMPERATURE_STEP_C: u32 = 3;
 
-/// Bytes written to the disks since the host started; `root` is `/sys`.
+/// Returns the bytes written to all disks since boot. `root` is `/sys`.
 pub fn written_bytes(root: &Path) -> Option<u64> {
     vitals::written(&Sysfs::new(root))
 }
@@ -47,7 +45,7 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Reads the tree below `root` (`/sys`), and the disk that has `data`.
+    /// Reads the sysfs tree at `root` (`/sys`) and the free space of the disk that holds `data`.
     pub fn read(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let sysfs = Sysfs::new(root);
         Self {
@@ -57,7 +55,7 @@ impl Hardware {
         }
     }
 
-    /// The devices as they are offered, before any task has one.
+    /// Returns the devices to offer, without regard to which are in use.
     pub fn offered(&self) -> Vec<OfferedDevice> {
         self.devices.iter().map(|device| device.offered.clone()).collect()
     }
@@ -66,7 +64,8 @@ impl Hardware {
         self.devices.iter().find(|device| device.offered.key == key)
     }
 
-    /// Attributes that constraints can ask for: only what rarely changes, because they are stored.
+    /// Returns attributes for placement constraints. Includes only values that rarely change,
+    /// because attributes are persisted.
     pub fn attributes(&self) -> BTreeMap<String, String> {
         let Vitals { undervoltage, throttled, wear_percent, page_bytes, .. } = &self.vitals;
         let seen = |trouble: Occurrence| if trouble == Occurrence::Never { "no" } else { "yes" };
@@ -137,7 +136,7 @@ impl HardwareWatcher {
         }
     }
 
-    /// The host alerts to include in the next readings.
+    /// Returns the sender for host alerts, which are included in subsequent readings.
     pub fn alerts(&self) -> watch::Sender<Vec<HostAlert>> {
         self.alerts.clone()
     }
@@ -146,7 +145,7 @@ impl HardwareWatcher {
         self.latest.subscribe()
     }
 
-    /// Reads until dropped.
+    /// Polls the hardware until the future is dropped.
     pub async fn run(self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -154,13 +153,13 @@ impl HardwareWatcher {
         }
     }
 
-    /// `None` only when the runtime ends.
+    /// Returns `None` only during runtime shutdown.
     async fn read(&self) -> Option<Hardware> {
         let (root, data, limits) = (self.root.clone(), self.data.clone(), self.memory_limits);
         tokio::task::spawn_blocking(move || Hardware::read(&root, &data, limits)).await.ok()
     }
 
-    /// Reads once, and publishes changes.
+    /// Polls once and publishes any changes.
     async fn poll(&self) {
         let Some(mut look) = self.read().await else { return };
         let known = self.latest.borrow().clone();

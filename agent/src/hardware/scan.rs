@@ -1,5 +1,5 @@
-//! Finds devices: USB devices, serial ports, I2C buses, GPIO chips, each with its stable ids and
-//! the character devices that a task needs to use it.
+//! Discovers USB devices, serial ports, I2C buses and GPIO chips, with their stable IDs and the
+//! character devices that a task needs to use them.
 
 use super::sysfs::{Sysfs, entries, name, number, text};
 use bramble_core::model::{OFFERED_DEVICES_MAX, OfferedDevice, device_id};
@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 const HUB: &str = "09";
 /// `bInterfaceClass` of a disk.
 const STORAGE: &str = "08";
-/// Levels below a USB device that are searched: interface, tty, the tty's class, the device node.
+/// Maximum search depth under a USB device, enough for interface, tty, tty class and device node.
 const DEPTH_MAX: usize = 8;
-/// Character devices of one device at most.
+/// Maximum number of device nodes per device.
 const NODES_MAX: usize = 64;
 /// Device nodes for raw access to a disk or network interface that the host may be using. Tasks
 /// never get these.
@@ -23,20 +23,20 @@ const NO_UART: &str = "0";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
     pub offered: OfferedDevice,
-    /// The device's nodes, the one that most programs need first.
+    /// The device nodes, with the most commonly needed first.
     pub nodes: Vec<DeviceNode>,
 }
 
 /// A character device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceNode {
-    /// Below `/dev/`, as the kernel names it: `ttyUSB0`.
+    /// The kernel's name relative to `/dev/`, such as `ttyUSB0`.
     pub name: String,
     pub major: u32,
     pub minor: u32,
 }
 
-/// All devices, in order of their keys.
+/// Returns all devices, sorted by key.
 pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     let mut on_usb = Vec::new();
     let mut found: Vec<Device> = Vec::new();
@@ -46,7 +46,7 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
             found.push(device);
         }
     }
-    // A port of a USB device is part of that device, which is given to one task.
+    // Skip ports that belong to a USB device, because the whole device is assigned to one task.
     let own = |path: &PathBuf| {
         path.canonicalize().is_ok_and(|real| !on_usb.iter().any(|usb| real.starts_with(usb)))
     };
@@ -76,7 +76,7 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     found
 }
 
-/// A USB device, unless it is a hub or an interface of one.
+/// Reads a USB device. Returns `None` for hubs and interfaces.
 fn usb(path: &Path) -> Option<Device> {
     let vendor = text(&path.join("idVendor"))?;
     let product = text(&path.join("idProduct"))?;
@@ -97,16 +97,16 @@ fn usb(path: &Path) -> Option<Device> {
             ids.push(format!("serial:{serial}"));
         }
     }
-    // The number assigned at plugging in: a device that was unplugged and plugged in again counts
-    // as a new one, because a program that had it open has lost it.
+    // `devnum` changes on every plug-in, so a replugged device counts as a new device. Any process
+    // that had it open has lost its handle.
     let turn: u32 = number(&path.join("devnum")).unwrap_or(0);
     let key = format!("{}@{}#{turn}", ids.get(1).unwrap_or(&numbers), name(path));
     let offered = OfferedDevice { key, ids, shared: false, taken: false };
     (!nodes.is_empty()).then_some(Device { offered, nodes })
 }
 
-/// A port, bus or chip of the board: its number depends on the order in which drivers load, the
-/// name of its hardware (`3f201000.serial`) does not.
+/// Reads an onboard port, bus or chip. Its number depends on driver load order, but its hardware
+/// name (`3f201000.serial`) is stable.
 fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option<Device> {
     let node = node(path)?;
     let mut ids = vec![format!("{kind}:{number}")];
@@ -116,7 +116,7 @@ fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option
     Some(Device { offered, nodes: vec![node] })
 }
 
-/// The part of a device's path that names memory-mapped hardware, as device trees do.
+/// Returns the path component that names memory-mapped hardware, in device tree style.
 fn hardware_name(path: &Path) -> Option<String> {
     let real = path.canonicalize().ok()?;
     let parts: Vec<String> = real.iter().map(|part| part.to_string_lossy().into_owned()).collect();
@@ -128,14 +128,14 @@ fn hardware_name(path: &Path) -> Option<String> {
     parts.iter().rev().find(named).cloned()
 }
 
-/// The character devices of a USB device and of its drivers, but not of another device that is
-/// plugged into it. Returns whether there is a disk or a network card among them.
+/// Collects the character devices of a USB device and its drivers, excluding downstream USB
+/// devices. Returns whether the device is a disk or a network adapter.
 fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<DeviceNode>) -> bool {
     nodes.extend(node(directory).filter(|_| nodes.len() < NODES_MAX));
     if depth == 0 {
         return false;
     }
-    // The interface's class counts too: its driver is there a moment before the disk.
+    // Also check the interface class, because the block device appears slightly later.
     let mut machines = text(&directory.join("bInterfaceClass")).as_deref() == Some(STORAGE);
     for child in entries(directory) {
         // Symlinks point to drivers, subsystems and the parent, so they are not followed.
@@ -151,7 +151,7 @@ fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<DeviceNode>) -> b
     machines
 }
 
-/// The character device that a sysfs directory describes.
+/// Returns the character device that a sysfs directory describes.
 fn node(directory: &Path) -> Option<DeviceNode> {
     let numbers = text(&directory.join("dev"))?;
     let (major, minor) = numbers.split_once(':')?;
@@ -164,12 +164,13 @@ fn node(directory: &Path) -> Option<DeviceNode> {
     Some(DeviceNode { name: name.into(), major: major.parse().ok()?, minor: minor.parse().ok()? })
 }
 
-/// Returns whether this is one of the 64 virtual consoles, which are most of the list: `tty7`.
+/// Returns whether this is one of the 64 virtual consoles (such as `tty7`), which make up most
+/// ttys.
 fn is_virtual_console(port: &str) -> bool {
     port.strip_prefix("tty").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Ports first, then other devices, then the raw USB device.
+/// Sort key: serial ports first, then other devices, then the raw USB device.
 fn rank(name: &str) -> u8 {
     match name {
         _ if name.starts_with("tty") => 0,

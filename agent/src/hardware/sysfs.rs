@@ -1,5 +1,5 @@
-//! Reads sysfs. A missing or unreadable file counts as an unknown value: drivers differ, and a
-//! device may be unplugged during the reading.
+//! Reads sysfs. A missing or unreadable file is treated as an unknown value, because drivers differ
+//! and a device may be unplugged mid-scan.
 
 use std::path::{Path, PathBuf};
 
@@ -15,12 +15,12 @@ impl Sysfs {
         Self { root: root.to_path_buf() }
     }
 
-    /// Directories in `directory`, below the root, in order of their names.
+    /// Lists the subdirectories of `directory` (relative to the root), sorted by name.
     pub fn list(&self, directory: &str) -> Vec<PathBuf> {
         entries(&self.root.join(directory))
     }
 
-    /// The text of a file below the root.
+    /// Reads a file relative to the root.
     pub fn text(&self, file: &str) -> Option<String> {
         text(&self.root.join(file))
     }
@@ -37,17 +37,17 @@ pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The text of a file, without leading and trailing space.
+/// Reads a file and trims whitespace.
 pub(super) fn text(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok().map(|text| text.trim().to_string())
 }
 
-/// The number in a file.
+/// Parses a file as a number.
 pub(super) fn number<T: std::str::FromStr>(path: &Path) -> Option<T> {
     text(path)?.parse().ok()
 }
 
-/// A path's last part.
+/// Returns the last path component.
 pub(super) fn name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }

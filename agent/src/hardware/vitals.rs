@@ -4,18 +4,19 @@ use super::sysfs::{Sysfs, name, number, text};
 use bramble_core::model::{BYTES_PER_MIB, Occurrence, Vitals};
 use std::path::Path;
 
-/// Raspberry Pi: the firmware reports here, as bits, what it had to do.
+/// The Raspberry Pi firmware's bitmask of undervoltage and throttling conditions.
 const PI_THROTTLED: &str = "devices/platform/soc/soc:firmware/get_throttled";
-/// Bits for the present; the same bits 16 higher stand for the time since the host started.
+/// The low bits report the current state. The same bits shifted left by 16 report whether the
+/// condition has occurred since boot.
 const PI_UNDERVOLTAGE: u32 = 1 << 0;
 /// Frequency capped, throttled, soft temperature limit.
 const PI_SLOWED: u32 = 1 << 1 | 1 << 2 | 1 << 3;
 const PI_EARLIER_SHIFT: u32 = 16;
-/// The Pi's voltage driver of newer kernels.
+/// Name of the Pi's hwmon voltage driver in newer kernels.
 const PI_VOLTAGE_DRIVER: &str = "rpi_volt";
-/// Readings that a sensor can plausibly give, in thousandths of a degree.
+/// Plausible sensor readings, in millidegrees Celsius.
 const TEMPERATURES: std::ops::RangeInclusive<i64> = -40_000..=150_000;
-/// The unit of `stat`, whatever sector size the disk has.
+/// The unit of the `stat` file, regardless of the disk's sector size.
 const SECTOR_BYTES: u64 = 512;
 const GIB: u64 = 1 << 30;
 /// A disk is nearly full with fewer free bytes than this, or with less than this fraction free.
@@ -50,18 +51,19 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
     }
 }
 
-/// Free space of a disk in MiB, if it is nearly full.
+/// Returns the free space in MiB if the disk is nearly full.
 #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
 fn disk_left(data: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(data).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
     let (left, all) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
     let little = left < DISK_LEFT_LOW || left < all / DISK_PART_LOW;
-    // In steps: every change of the number is sent to the leader.
+    // Round down to a step, because every change is sent to the leader.
     little.then(|| left / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
 }
 
-/// The hottest thermal zone; without zones, the hottest sensor.
+/// Returns the temperature of the hottest thermal zone, or the hottest sensor if there are no
+/// zones.
 fn temperature(sysfs: &Sysfs) -> Option<i32> {
     let hottest = |directory: &str, file: &str| {
         let readings = sysfs.list(directory).into_iter().filter_map(|dir| number(&dir.join(file)));
@@ -80,7 +82,7 @@ fn voltage_alarm(sysfs: &Sysfs) -> Option<Occurrence> {
     Some(if alarm == 0 { Occurrence::Never } else { Occurrence::Now })
 }
 
-/// x86 counts how often a core was slowed down because of heat.
+/// Reads the per-core thermal throttling counters on x86.
 fn cpu_throttled(sysfs: &Sysfs) -> Option<Occurrence> {
     let count = |core: &Path| number::<u64>(&core.join("thermal_throttle/core_throttle_count"));
     let counts: Vec<u64> =

@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HolderQuery {
     pub number: u64,
-    /// The image's name in its full form.
+    /// The fully qualified image reference.
     pub reference: String,
     pub digest: Option<String>,
 }
@@ -33,13 +33,13 @@ pub struct Exchange {
 #[derive(Debug, Default)]
 struct PendingQueries {
     last: u64,
-    /// Number of sessions that can ask the leader.
+    /// Number of sessions connected to a leader.
     sessions: usize,
     waiting: BTreeMap<u64, (HolderQuery, oneshot::Sender<Vec<NodeObservation>>)>,
 }
 
 impl Exchange {
-    /// The images held here, updated at each change.
+    /// Returns a receiver for the list of images on this node.
     pub fn held(&self) -> watch::Receiver<Arc<Vec<HeldImage>>> {
         self.held.subscribe()
     }
@@ -70,7 +70,7 @@ impl Exchange {
         tokio::time::timeout(RESPONSE_TIMEOUT, answered).await.ok()?.ok()
     }
 
-    /// Registers a session that can ask the leader.
+    /// Registers a session that can query the leader.
     pub fn register_session(&self) -> QuerySession<'_> {
         self.pending().sessions += 1;
         QuerySession { exchange: self, last_sent: 0 }

@@ -1,8 +1,7 @@
-//! Connects an asynchronous stream with work that reads it on a blocking thread.
+//! Bridges an async stream to a worker that reads it on a blocking thread.
 //!
-//! Owns the two bounded channels between them: bytes to the work, lines of progress back. If the
-//! stream's task is dropped before the stream has ended, the work gets an error, not an end of
-//! file.
+//! Two bounded channels carry bytes to the worker and progress lines back. If the async task is
+//! dropped before the stream is complete, the worker gets an error instead of EOF.
 
 use super::{ImageError, Progress};
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,28 +9,28 @@ use std::io::{self, Read};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-/// Bytes passed on at once.
+/// Maximum chunk size in bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Pieces that may wait for the disk.
+/// Maximum number of chunks queued for the worker.
 const CHUNKS_MAX: usize = 16;
-/// Lines that may wait to be shown; with more of them the work waits.
+/// Maximum number of queued progress lines. The worker blocks when the queue is full.
 const PROGRESS_LINES_MAX: usize = 64;
 
 enum Chunk {
     Bytes(Bytes),
-    /// The stream is complete; without this piece the connection was lost.
+    /// Marks the end of the stream. If the channel closes without it, the connection was lost.
     End,
     Failed(io::Error),
 }
 
-/// The end of the stream that blocking code reads.
+/// The blocking read side of the stream.
 pub(super) struct Feed {
     pieces: mpsc::Receiver<Chunk>,
     current: Bytes,
     ended: bool,
 }
 
-/// Sends lines of progress from a blocking thread.
+/// Sends progress lines from a blocking thread.
 pub(super) struct ProgressSender(mpsc::Sender<String>);
 
 impl ProgressSender {
@@ -60,7 +59,7 @@ impl Read for Feed {
     }
 }
 
-/// Runs `work` on a blocking thread, gives it the bytes of `reader` and passes on its progress.
+/// Runs `work` on a blocking thread, feeds it the bytes from `reader` and forwards its progress.
 pub(super) async fn run_blocking<T: Send + 'static>(
     reader: impl AsyncRead,
     progress: Progress<'_>,
@@ -87,7 +86,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// Ends early when the work has ended: the work may not need the whole stream.
+/// Returns early if the worker finishes, since it may not need the whole stream.
 async fn pump(reader: impl AsyncRead, pieces: mpsc::Sender<Chunk>) {
     tokio::pin!(reader);
     loop {

@@ -1,7 +1,7 @@
 //! The node's image store: finds or fetches the files for a task's image reference.
 //!
 //! Chooses between the local store, another node and a registry, and fetches each reference once no
-//! matter how many tasks wait for it. `image-tools` unpacks, verifies and stores images; blocking
+//! matter how many tasks wait for it. `bramble-oci` unpacks, verifies and stores images; blocking
 //! work runs on blocking threads. Never starts a container.
 
 mod exchange;
@@ -35,18 +35,19 @@ use tokio::io::AsyncRead;
 
 const INDEX_FILE: &str = "images.json";
 
-/// Time between two progress messages of a running pull; the text gives it in minutes.
+/// Interval between progress messages during a pull. The message assumes one minute.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Layers given to a caller count as used for this time, even if no container uses them yet.
+/// How long layers returned to a caller stay pinned, even if no container uses them yet.
 const PIN_DURATION: Duration = Duration::from_secs(10 * 60);
 
 /// Registry settings.
 #[derive(Clone, Debug, Default)]
 pub struct ImagesConfig {
-    /// Registries that are used over http, besides those on this node: `host:port` or `host`.
+    /// Registries accessed over plain HTTP (`host:port` or `host`), in addition to those on this
+    /// node.
     pub insecure_registries: Vec<String>,
-    /// Credentials as `docker login` writes them. `None` = anonymous.
+    /// Credentials in `docker login` format. `None` means anonymous access.
     pub docker_config: Option<PathBuf>,
 }
 
@@ -66,7 +67,7 @@ pub enum ImageError {
     Import(#[from] ImportError),
     #[error("{}; {others} (use `bramble load` to load an image without a registry)", registry.reason())]
     Nowhere { registry: Box<ImageError>, others: String },
-    /// Another task's pull, for which this one waited, failed with this error.
+    /// The error from another task's pull that this task was waiting on.
     #[error(transparent)]
     Shared(Arc<ImageError>),
     #[error("the image operation was cancelled because bramble is shutting down")]
@@ -74,7 +75,7 @@ pub enum ImageError {
 }
 
 impl ImageError {
-    /// The error with all its causes in one line, for a status or a reply.
+    /// Formats the error and all its causes on one line, for a status or a response.
     pub fn reason(&self) -> String {
         let mut text = self.to_string();
         let mut source = self.source();
@@ -86,7 +87,8 @@ impl ImageError {
         text
     }
 
-    /// If the pull failed because this node's clock is behind, the time that it must reach.
+    /// If the pull failed because this node's clock is behind, returns the time at which the
+    /// registry's certificate becomes valid.
     fn certificate_valid_from(&self) -> Option<u64> {
         match self {
             ImageError::Pull(error) => certificate_valid_from(error),
@@ -97,41 +99,42 @@ impl ImageError {
     }
 }
 
-/// An image whose layers are unpacked here.
+/// An image whose layers are unpacked on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageOnDisk {
-    /// Read-only directories, topmost first, none twice: overlayfs' `lowerdir` in order.
+    /// Read-only layer directories without duplicates, topmost first, as overlayfs' `lowerdir`
+    /// expects.
     pub layers: Vec<PathBuf>,
     /// Entrypoint, command, environment, user, working directory, stop signal.
     pub config: RunConfig,
-    /// `sha256:...` of the manifest or, for docker-save archives, of the configuration; and of the
-    /// index that lists the manifest.
+    /// `sha256:...` digests of the manifest (or of the config, for `docker save` archives) and of
+    /// the index that lists the manifest.
     pub digests: Vec<String>,
-    /// Owners and modes of directories, which the layers alone do not show.
+    /// Directory owners and modes, which the overlaid layers do not preserve by themselves.
     pub owners: Vec<DirectoryOwner>,
 }
 
-/// All images of this node. One per data directory.
+/// The node's image store. There is one per data directory.
 pub struct Images {
     store: Arc<Store>,
     index_copy: Arc<Mutex<SpareCopy>>,
     registry: Registry,
     pulls: Pulls,
     exchange: Arc<Exchange>,
-    /// Layers given out recently: their containers may not exist yet.
+    /// Layers returned to callers recently, whose containers may not exist yet.
     pinned: Mutex<Vec<(Instant, Vec<PathBuf>)>>,
-    /// Unset on a machine that has no links to other nodes.
+    /// Unset on a node that has no links to other nodes.
     peers: OnceLock<PeerFetcher>,
 }
 
-/// Takes one line per step.
+/// Callback that receives one progress line per step.
 pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 impl Images {
-    /// Opens the image store, creates it if needed, and removes what a crash left. Blocks briefly.
+    /// Opens or creates the image store and cleans up after any crash. Blocks briefly.
     ///
     /// # Errors
-    /// When another process has the store open, or it cannot be written.
+    /// Another process has the store open, or it is not writable.
     pub fn open(dir: &Path, config: ImagesConfig) -> Result<Images, ImageError> {
         let index_copy = SpareCopy::of(dir.join(INDEX_FILE));
         index_copy.repair();
@@ -157,9 +160,9 @@ impl Images {
         })
     }
 
-    /// From now on, ask other nodes for images that are missing here.
+    /// Enables fetching missing images from other nodes.
     pub fn enable_peer_fetch(&self, links: Arc<Links>, own: NodeId) {
-        // A second call changes nothing: there is one endpoint per node.
+        // A second call is a no-op, since a node has only one endpoint.
         let _ = self.peers.set(PeerFetcher::new(links, own, Arc::clone(&self.exchange)));
     }
 
@@ -168,18 +171,18 @@ impl Images {
         &self.exchange
     }
 
-    /// Makes an image available here: from the store if it is there, else from a node that holds
-    /// it, else from its registry.
+    /// Makes an image available on this node, trying the local store, then other nodes, then the
+    /// registry.
     ///
-    /// A `login` is preferred to the node's own credentials; an image that the cluster has needs
-    /// neither. With `force_pull` the registry is asked first. If that fails, an image from here,
-    /// or else from another node, is used with a warning: an app whose image is loaded must also
-    /// start without network. (Docker fails there.) If the future is dropped, only blobs from other
-    /// nodes are kept. While the clock is too far behind for the registry's certificate, it waits.
+    /// `login` takes precedence over the node's credentials; an image already in the cluster needs
+    /// neither. With `force_pull` the registry is tried first. If that fails, a local or peer copy
+    /// is used with a warning (unlike Docker, which fails), because an app with a loaded image must
+    /// be able to start offline. If the future is dropped, only blobs from other nodes are
+    /// retained. Waits while the clock is too far behind for the registry's certificate.
     ///
     /// # Errors
-    /// [`ImageError::Pull`] says whether the image does not exist or could not be fetched, and
-    /// [`ImageError::Nowhere`] also what other nodes answered.
+    /// [`ImageError::Pull`] distinguishes a missing image from a failed pull.
+    /// [`ImageError::Nowhere`] also includes the responses from other nodes.
     pub async fn ensure(
         &self,
         reference: &str,
@@ -222,12 +225,12 @@ impl Images {
             self.publish_held().await;
             brought
         };
-        // A pull with other credentials must not share the result of this one.
+        // Pulls with different credentials must not share a result.
         let shared = login.map(|login| format!("{reference} as {}", login.name));
         let shared = shared.unwrap_or_else(|| reference.to_string());
         let pulled = tokio::select! {
             pulled = with_heartbeat(self.pulls.once(&shared, progress, pull), &reference, progress) => pulled,
-            // Once the image appears here otherwise, do not wait for the registry any longer.
+            // Stop waiting for the registry if the image arrives by another route.
             () = self.wait_until_local(&reference), if !force_pull => Ok(()),
         };
         match (pulled, self.local(&reference).await?) {
@@ -247,7 +250,7 @@ impl Images {
         }
     }
 
-    /// Resolves once an image is here, for example after a load.
+    /// Resolves once an image is available locally, for example after a load.
     async fn wait_until_local(&self, reference: &ImageReference) {
         let mut held = self.exchange.held();
         while !matches!(self.local(reference).await, Ok(Some(_))) {
@@ -306,7 +309,8 @@ impl Images {
         removed
     }
 
-    /// Removes content that no image names and no container of `in_use` needs. Blocks.
+    /// Garbage-collects content that is neither referenced by an image nor listed in `in_use`.
+    /// Blocks.
     pub fn sweep(&self, mut in_use: BTreeSet<PathBuf>) {
         in_use.extend(self.pinned().iter().flat_map(|(_, layers)| layers.iter().cloned()));
         match self.store.sweep(&in_use) {
@@ -348,10 +352,10 @@ impl Images {
         Ok(images.iter().map(summary).collect())
     }
 
-    /// Lists the parts of an image for another node, if all of them are here.
+    /// Lists an image's parts for another node, if all of them are available locally.
     ///
     /// # Errors
-    /// When the reference is invalid.
+    /// The reference is invalid.
     pub async fn parts(&self, reference: &str, own: &str) -> Result<Option<PeerImage>, ImageError> {
         let (store, reference) = (Arc::clone(&self.store), reference.parse::<ImageReference>()?);
         let look = move || store.parts(&reference);
@@ -359,10 +363,10 @@ impl Images {
         Ok(parts.map(|parts| source::to_peer_image(parts, own)))
     }
 
-    /// Opens a blob of this node; returns its size too.
+    /// Opens a local blob and returns it with its size.
     ///
     /// # Errors
-    /// When the digest is invalid, or the blob exists and cannot be read.
+    /// The digest is invalid, or the blob exists but cannot be read.
     pub async fn blob(&self, digest: &str) -> Result<Option<(File, u64)>, ImageError> {
         let digest = digest.parse::<Digest>()?;
         let store = Arc::clone(&self.store);
@@ -428,7 +432,7 @@ impl Images {
         }
     }
 
-    /// Lists the images that are here, by reference.
+    /// Lists local images by reference.
     pub fn list(&self) -> Vec<ImageSummary> {
         self.store.images().iter().map(summary).collect()
     }
@@ -456,8 +460,8 @@ fn matches_digests(image: &ImageOnDisk, digests: &[String]) -> bool {
     digests.is_empty() || digests.iter().any(|digest| image.digests.contains(digest))
 }
 
-/// Reports at intervals that a pull continues: the master gives up on tasks that report nothing for
-/// a while, and one large layer takes long.
+/// Reports periodically that a pull is in progress. A large layer can take a long time, and the
+/// master gives up on tasks that stay silent.
 async fn with_heartbeat<T>(
     pull: impl Future<Output = T>,
     reference: &ImageReference,
@@ -476,7 +480,7 @@ async fn with_heartbeat<T>(
     }
 }
 
-/// The images that other nodes can fetch from here, the newest first.
+/// Returns the images that other nodes can fetch from this node, newest first.
 fn held(store: &Store) -> Vec<HeldImage> {
     let of = |image: Image| HeldImage {
         digests: [Some(image.digest), image.index_digest]

@@ -19,21 +19,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum number of nodes that are asked when no leader says which of them hold an image.
+/// Maximum number of nodes to query when no leader is available to list an image's holders.
 const QUERIED_NODES_MAX: usize = 64;
-/// Nodes asked at the same time.
+/// Number of nodes queried concurrently.
 const QUERY_CONCURRENCY: usize = 16;
 /// Maximum attempts while all holders are busy.
 const BUSY_ATTEMPTS_MAX: u32 = 30;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Time for which a node is not asked again for an image that it sent with wrong content.
+/// How long a node is banned as a source for an image after sending corrupt content.
 const BAN_DURATION: Duration = Duration::from_secs(10 * 60);
-/// Remembered pairs of node and wrong image; the oldest are forgotten.
+/// Maximum number of (node, image) bans. The oldest are evicted first.
 const BANS_MAX: usize = 256;
 /// Maximum number of nodes named in an error.
 const NAMED_MAX: usize = 4;
 
-/// The other nodes as sources of images.
+/// Fetches images from peer nodes.
 pub(super) struct PeerFetcher {
     links: Arc<Links>,
     own: NodeId,
@@ -41,10 +41,10 @@ pub(super) struct PeerFetcher {
     bans: Mutex<BTreeMap<(NodeId, String), Instant>>,
 }
 
-/// Which other nodes were asked without success, for the error text.
+/// The nodes that were tried without success, for the error message.
 #[derive(Debug, Default)]
 pub(super) struct FetchAttempts {
-    /// Whether anything could be asked, if only the leader.
+    /// Whether any node was queried, even if only the leader.
     pub asked: bool,
     nodes: BTreeSet<NodeId>,
     /// Number of nodes that did not respond.
@@ -53,7 +53,7 @@ pub(super) struct FetchAttempts {
 }
 
 impl FetchAttempts {
-    /// The result in one line; `None` when there is no other node.
+    /// Returns a one-line summary, or `None` if there were no other nodes to query.
     pub(super) fn summary(&self) -> Option<String> {
         let mute = match self.unresponsive {
             0 => String::new(),
@@ -89,12 +89,12 @@ impl PeerFetcher {
         Self { links, own, exchange, bans: Mutex::default() }
     }
 
-    /// Fetches an image from a node that holds it, found through the leader or, without one, by
-    /// asking the nodes themselves; with `digests`, only an image with one of these. Returns
-    /// whether it is here now.
+    /// Fetches an image from a node that holds it. Holders are found through the leader, or by
+    /// querying nodes directly if there is no leader. If `digests` is not empty, the image must
+    /// match one of them. Returns whether the image was fetched.
     ///
     /// # Errors
-    /// Only for faults of this node; failures of other nodes are recorded in `tried`.
+    /// Only local failures are errors. Failures of other nodes are recorded in `tried`.
     pub(super) async fn fetch(
         &self,
         store: &Arc<Store>,
@@ -106,11 +106,10 @@ impl PeerFetcher {
         self.fetch_from(Candidates::FromLeader, store, (reference, digests), tried, progress).await
     }
 
-    /// Fetches an image from any known node that was not tried yet: the leader's list may be a
-    /// moment old.
+    /// Fetches an image from any known node not yet tried, since the leader's list may be stale.
     ///
     /// # Errors
-    /// As [`PeerFetcher::fetch`].
+    /// See [`PeerFetcher::fetch`].
     pub(super) async fn fetch_from_untried(
         &self,
         store: &Arc<Store>,
@@ -150,7 +149,7 @@ impl PeerFetcher {
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         for turn in 1.. {
-            // Ask again each time: another node may have fetched the image meanwhile.
+            // Query on every attempt, because another node may have fetched the image since.
             let candidates = match whom {
                 Candidates::FromLeader => self.holders_from_leader(reference, tried).await,
                 Candidates::Fixed(nodes) => nodes.clone(),
@@ -230,8 +229,8 @@ impl PeerFetcher {
         seen.into_iter().map(|seen| seen.node_id).take(QUERIED_NODES_MAX).collect()
     }
 
-    /// Asks nodes for the parts of their image; the node with the newest image comes first, nodes
-    /// with equally old ones stay in the order of `candidates`.
+    /// Queries nodes for their copy of an image. Sorts the offers newest image first; ties keep the
+    /// order of `candidates`.
     async fn offers(
         &self,
         candidates: Vec<NodeId>,
@@ -245,7 +244,8 @@ impl PeerFetcher {
         tried.asked |= !candidates.is_empty();
         tried.nodes.extend(candidates.iter().cloned());
         let reference = &reference.to_string();
-        // Created before the stream: the compiler does not accept a closure inside it as `Send`.
+        // Collect the futures first, because the compiler cannot prove that a closure inside the
+        // stream is `Send`.
         let asking: Vec<_> =
             candidates.iter().map(|node| query_image(&self.links, node, reference)).collect();
         let answers: Vec<_> = stream::iter(asking).buffered(QUERY_CONCURRENCY).collect().await;
@@ -283,7 +283,7 @@ impl PeerFetcher {
     }
 }
 
-/// An image's name, and the digests that it may have; none = any.
+/// An image reference and its acceptable digests. An empty list accepts any digest.
 type ImageSelector<'a> = (&'a ImageReference, &'a [String]);
 
 fn is_one_of(parts: &Parts, digests: &[String]) -> bool {
@@ -292,9 +292,9 @@ fn is_one_of(parts: &Parts, digests: &[String]) -> bool {
     own.map(ToString::to_string).any(|digest| digests.contains(&digest))
 }
 
-/// The nodes that are asked for an image.
+/// The nodes to query for an image.
 enum Candidates {
-    /// Those that the leader names, asked again at each try.
+    /// The holders listed by the leader, refreshed on each attempt.
     FromLeader,
     Fixed(Vec<NodeId>),
 }

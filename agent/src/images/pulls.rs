@@ -1,13 +1,13 @@
-//! One pull at a time per reference; further callers share its result.
+//! Deduplicates pulls: one pull runs per reference, and concurrent callers share its result.
 //!
-//! A hundred tasks of one app ask the registry once, also when it refuses.
+//! A hundred tasks of one app cause a single registry pull, even if that pull fails.
 
 use super::{ImageError, Progress};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-/// How the last finished pull of a reference ended.
+/// The result of the last completed pull of a reference.
 type Outcome = Result<(), Arc<ImageError>>;
 
 #[derive(Default)]
@@ -23,9 +23,9 @@ pub(super) struct Pulls {
 }
 
 impl Pulls {
-    /// Runs `pull`, unless another pull of the same reference ends while this call waits for it.
+    /// Runs `pull`, unless a concurrent pull of the same reference completes while this call waits.
     ///
-    /// A pull that is dropped before its end has no result: the next caller runs its own.
+    /// A cancelled pull produces no result, so the next caller runs its own.
     pub(super) async fn once<F>(
         &self,
         reference: &str,

@@ -31,7 +31,7 @@ pub(super) enum PeerQueryError {
     Digest(#[from] DigestError),
 }
 
-/// An image as another node holds it.
+/// Another node's copy of an image.
 pub(super) struct PeerOffer {
     pub node: NodeId,
     /// The node's name, for messages.
@@ -39,7 +39,7 @@ pub(super) struct PeerOffer {
     pub parts: Parts,
 }
 
-/// Asks a node for the parts of an image; `None` when the node does not hold it.
+/// Queries a node for an image's parts. Returns `None` if the node does not have the image.
 pub(super) async fn query_image(
     links: &Links,
     node: &NodeId,
@@ -119,7 +119,7 @@ fn parts(image: PeerImage) -> Result<Parts, DigestError> {
     })
 }
 
-/// The parts of an image in the form that is sent to other nodes.
+/// Converts an image's parts to the wire format.
 pub(super) fn to_peer_image(parts: Parts, node_name: &str) -> PeerImage {
     let blob = |blob: Blob| PeerBlob { digest: blob.digest.to_string(), size: blob.size };
     let layer =

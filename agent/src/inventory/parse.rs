@@ -1,10 +1,10 @@
-//! Parses the texts of `--resources` and `--attributes`, in Mesos' syntax.
+//! Parses the values of `--resources` and `--attributes`, which use Mesos' syntax.
 
 use bramble_core::model::{BYTES_PER_MIB, PortRange};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// Resources that the user has set; `None` = measure.
+/// Resources set by the user. `None` means the value is detected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceOverrides {
     pub cpus_milli: Option<u64>,
@@ -32,10 +32,10 @@ pub enum ParseError {
     EmptyRange { begin: u16, end: u16 },
 }
 
-/// Reads `cpus:2;mem:1024;disk:10240;ports:[31000-32000]`; mem and disk in MiB.
+/// Parses `cpus:2;mem:1024;disk:10240;ports:[31000-32000]`. `mem` and `disk` are in MiB.
 ///
 /// # Errors
-/// Names the wrong part and the expected form.
+/// The text is invalid. The error names the invalid part and the expected form.
 pub fn parse_resources(text: &str) -> Result<ResourceOverrides, ParseError> {
     let mut said = ResourceOverrides::default();
     let mut names = BTreeSet::new();
@@ -58,10 +58,10 @@ pub fn parse_resources(text: &str) -> Result<ResourceOverrides, ParseError> {
     Ok(said)
 }
 
-/// Reads `rack:1;zone:a`.
+/// Parses `rack:1;zone:a`.
 ///
 /// # Errors
-/// Names the wrong part.
+/// The text is invalid. The error names the invalid part.
 pub fn parse_attributes(text: &str) -> Result<BTreeMap<String, String>, ParseError> {
     let mut attributes = BTreeMap::new();
     for (name, value) in pairs(text)? {
@@ -83,7 +83,7 @@ fn pairs(text: &str) -> Result<Vec<(&str, &str)>, ParseError> {
         .collect()
 }
 
-/// A decimal as thousandths, without floats: `0.1` must be exactly 100.
+/// Parses a decimal into thousandths. Avoids floats, because `0.1` must be exactly 100.
 fn thousandths(name: &str, value: &str) -> Result<u64, ParseError> {
     let bad = || ParseError::BadAmount { name: name.into(), value: value.into() };
     let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));

@@ -1,7 +1,7 @@
-//! A copy of the ledger in the run directory, which is in memory.
+//! An in-memory copy of the ledger in the run directory.
 //!
-//! It lives as long as the running containers do, so an agent whose ledger is damaged still knows
-//! them. Each record is a file: the length of the key, the key and the value.
+//! The mirror lives as long as the running containers, so an agent with a damaged ledger can still
+//! recover them. Each record is a file that holds the key length, the key and the value.
 
 use super::store::Records;
 use rustix::fs::{StatVfs, statvfs};
@@ -11,13 +11,14 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-/// The mirror is dropped when less is free, because no task can start in a full run directory.
+/// The mirror is deleted below this much free space, because a full run directory prevents tasks
+/// from starting.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 pub(super) struct Mirror(pub PathBuf);
 
 impl Mirror {
-    /// The records; `None` if there is no mirror. The caller verifies their checksum.
+    /// Returns the records, or `None` if there is no mirror. The caller verifies their checksum.
     pub fn read(&self) -> Option<Records> {
         let read = |entry: io::Result<fs::DirEntry>| {
             let bytes = fs::read(entry.ok()?.path()).ok()?;
@@ -34,7 +35,7 @@ impl Mirror {
         records.iter().for_each(|(key, value)| self.set(key, Some(value)));
     }
 
-    /// Writes or removes a record. A failure only costs the redundancy.
+    /// Writes or removes a record. A failure loses only the redundancy.
     pub fn set(&self, key: &[u8], value: Option<&[u8]>) {
         let is_low = |disk: StatVfs| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN;
         if statvfs(&self.0).is_ok_and(is_low) {

@@ -1,7 +1,8 @@
-//! The records of the ledger, and how they become keys and values.
+//! Ledger records and their encoding as keys and values.
 //!
-//! A key is one kind byte, the task id, a zero byte, the sequence of a status (big-endian), and
-//! the number of the part (big-endian): a record longer than a value may be is split over parts.
+//! A key consists of a kind byte, the task ID, a zero byte, the sequence number (statuses only,
+//! big-endian) and the part number (big-endian). A record that exceeds the maximum value size is
+//! split into parts.
 
 use super::{LedgerError, StopReason};
 use bramble_core::model::{
@@ -28,12 +29,12 @@ const SEQUENCE_BYTES: usize = 4;
 /// Per-task state that must survive an agent restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRecord {
-    /// Sequence of the task's last report; numbers are never used twice.
+    /// Sequence number of the task's last status update. Numbers are never reused.
     pub sequence: u32,
     pub state: TaskState,
     pub healthy: Option<bool>,
     pub ip: Option<String>,
-    /// CLOCK_BOOTTIME in milliseconds when the task began to run, valid within `boot_id`.
+    /// CLOCK_BOOTTIME in milliseconds when the task started running. Valid only within `boot_id`.
     pub running_since_ms: Option<u64>,
     /// Id of the boot in which the task was started.
     pub boot_id: String,
@@ -42,13 +43,13 @@ pub struct TaskRecord {
     /// Probe state as of the last report.
     #[serde(default)]
     pub probes: Option<ProbeReport>,
-    /// For a pod: state of its containers when last reported.
+    /// For a pod, the last reported state of its containers.
     #[serde(default)]
     pub containers: Vec<ContainerStatus>,
-    /// The size that the task was given last, or could not be given.
+    /// The last size that was applied to the task, or that failed to apply.
     #[serde(default)]
     pub size: Option<SizeReport>,
-    /// The task has run at least once: its image and files are on this node.
+    /// Whether the task has run at least once, so that its image and files are on this node.
     #[serde(default)]
     pub ran: bool,
     /// Number of times that this agent has restarted the task locally.
@@ -59,7 +60,7 @@ pub struct TaskRecord {
     pub last_end: String,
 }
 
-/// One change of the ledger.
+/// A single ledger mutation.
 #[derive(Clone, Debug)]
 pub enum Change {
     Generation(u64),
@@ -71,10 +72,10 @@ pub enum Change {
     RemoveStatus(StatusKey),
 }
 
-/// The whole content of a ledger.
+/// The full contents of a ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Generation of the assignment set that is stored; 0 = none yet.
+    /// Generation of the stored assignment set, or 0 if there is none yet.
     pub generation: u64,
     pub assignments: BTreeMap<TaskId, Arc<Assignment>>,
     pub facts: BTreeMap<TaskId, TaskRecord>,
@@ -82,7 +83,7 @@ pub struct Contents {
     pub statuses: BTreeMap<StatusKey, TaskStatus>,
 }
 
-/// Keys and values of one change: a whole record, or the prefix of the record to remove.
+/// An encoded change: a whole record, or the key prefix of a record to remove.
 pub(super) enum EncodedChange {
     Put { prefix: Vec<u8>, parts: Vec<Vec<u8>> },
     Remove { prefix: Vec<u8> },
@@ -138,7 +139,7 @@ fn prefix(kind: u8, id: &TaskId, sequence: Option<u32>) -> Vec<u8> {
     key
 }
 
-/// Builds [`Contents`] from keys in order; parts of a record follow each other.
+/// Builds [`Contents`] from keys in sorted order, in which a record's parts are adjacent.
 #[derive(Default)]
 pub(super) struct Reader {
     contents: Contents,

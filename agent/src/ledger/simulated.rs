@@ -1,5 +1,5 @@
-//! A ledger in memory for the simulation: the same records, a task instead of the thread, and a
-//! crash that loses what was not durable yet.
+//! An in-memory ledger for simulations. It uses the same records, runs the writer as an async task
+//! instead of a thread, and loses writes that are not yet durable on a crash.
 
 use super::record::{Change, EncodedChange, Reader, encode, part_key};
 use super::writer::Request;
@@ -10,18 +10,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Longest simulated write with its sync, in milliseconds; each takes a random time.
+/// Maximum duration of a simulated write and sync, in milliseconds. Each duration is random.
 const SYNC_MS_MAX: u64 = 12;
 
-/// The durable content; it outlives the agents that write to it.
+/// The simulated disk, which outlives the agents that write to it.
 #[derive(Clone, Default)]
 pub struct MemoryStorage(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
 
 impl MemoryStorage {
-    /// Opens the ledger, as [`Ledger::open`] does in a directory. Needs a runtime.
+    /// Opens the ledger, like [`Ledger::open`]. Requires a Tokio runtime.
     ///
     /// # Errors
-    /// The content is one that this version does not understand.
+    /// The storage contains records that this version does not understand.
     pub fn open(&self) -> Result<(Ledger, Contents), LedgerError> {
         let contents = self.read()?;
         let (sender, requests) = mpsc::unbounded_channel();
@@ -29,10 +29,10 @@ impl MemoryStorage {
         Ok((Ledger { requests: Some(Requests::Task(sender)), thread: None }, contents))
     }
 
-    /// Reads the whole content.
+    /// Reads the full contents.
     ///
     /// # Errors
-    /// As [`MemoryStorage::open`].
+    /// See [`MemoryStorage::open`].
     pub fn read(&self) -> Result<Contents, LedgerError> {
         let mut reader = Reader::default();
         for (key, value) in self.lock().iter() {

@@ -9,16 +9,16 @@ pub const CUT_OFF: &str = "stopped: no master could be reached for longer than t
 
 /// Why the agent stopped a task, for cases in which the exit code is not enough.
 ///
-/// The ledger stores the user-facing text, as its first format did. If these texts change, the ones
-/// above must still be parsed.
+/// For compatibility with its first format, the ledger stores the user-facing message. If the
+/// messages above change, the old strings must still be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum StopReason {
-    /// The node was stopped with its tasks. Their apps do not wait before the next launch.
+    /// The node was shut down together with its tasks. No launch backoff applies to their apps.
     WentDown,
     /// No master could be reached for longer than the app allows.
     CutOff,
-    /// A health check, a device that was unplugged.
+    /// Any other reason, such as a failed health check or an unplugged device.
     Other(String),
 }
 

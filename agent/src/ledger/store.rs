@@ -1,7 +1,7 @@
-//! The ledger's database: verifies it when it is opened, and repairs it if it is damaged.
+//! The ledger's database, which is verified on open and repaired if damaged.
 //!
-//! Before each write, a watermark file gets the checksums of the content before and after the
-//! write. An intact database has one of the two.
+//! Before each write, the checksums of the contents before and after the write are recorded in a
+//! watermark file. An intact database matches one of the two.
 
 use super::mirror::Mirror;
 use super::record::{Change, Contents, EncodedChange, KEY_GENERATION, Reader, encode, part_key};
@@ -16,9 +16,9 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Disk space that lets tasks be stopped on a full disk.
+/// Reserved disk space, so that tasks can still be stopped when the disk is full.
 const BALLAST_BYTES: u64 = 4 << 20;
-/// sled's page cache in bytes: the ledger is read once, at start.
+/// Size of sled's page cache in bytes. It is small because the ledger is read only at startup.
 const CACHE_BYTES: u64 = 256 * 1024;
 
 /// The keys and values of a ledger.
@@ -39,7 +39,8 @@ impl Watermark {
         Self { generation, checksums: [checksums.fold(0, u64::wrapping_add); 2] }
     }
 
-    /// A later generation means that an older release, which keeps no watermark, has run since.
+    /// Also accepts a later generation, which means that an older release without watermarks has
+    /// run since.
     fn accepts(&self, records: &Records) -> bool {
         let found = Self::of(records);
         self.checksums.contains(&found.checksums[0]) || found.generation > self.generation
@@ -68,7 +69,7 @@ impl Location {
 
 pub(super) struct Store {
     db: sled::Db,
-    /// A second descriptor of sled's file, through which it is synced.
+    /// A second descriptor for sled's data file, used for fsync.
     data: File,
     watermark_file: WatermarkFile,
     watermark: Watermark,
@@ -134,7 +135,8 @@ impl Store {
         Ok(())
     }
 
-    /// The watermark is left to the page cache: the one on disk already accepts this content.
+    /// Syncs the database. The watermark needs no fsync, because its on-disk version already
+    /// accepts these contents.
     fn sync(&mut self) -> Result<(), LedgerError> {
         self.db.flush().map_err(LedgerError::Write)?;
         self.reserve.refill();
@@ -155,8 +157,8 @@ impl Store {
                 }
                 EncodedChange::Remove { prefix } => self.remove(&mut gathered, &prefix)?,
                 EncodedChange::Put { prefix, parts } => {
-                    // Remaining parts of a longer old record must not be read as the end of the new
-                    // one.
+                    // Remove the old record first, or its extra parts would be read as part of the
+                    // new record.
                     self.remove(&mut gathered, &prefix)?;
                     for (part, value) in (0u16..).zip(parts) {
                         gathered.insert(part_key(&prefix, part), Some(value));
@@ -167,7 +169,7 @@ impl Store {
         Ok(gathered)
     }
 
-    /// Removes every part of a record, on disk and among the writes collected so far.
+    /// Removes every part of a record, both on disk and in the pending batch.
     fn remove(&self, gathered: &mut WriteBatch, prefix: &[u8]) -> Result<(), LedgerError> {
         let here = gathered.range_mut(prefix.to_vec()..);
         for (_, value) in here.take_while(|(key, _)| key.starts_with(prefix)) {
@@ -201,7 +203,7 @@ fn open_verified(
     }
 }
 
-/// Repairs the database from its own log, or else replaces it by the mirror or by an empty one.
+/// Repairs the database from its log. Failing that, restores it from the mirror or starts empty.
 fn rebuild(
     location: &Location,
     stored: Option<Watermark>,

@@ -1,4 +1,4 @@
-//! The thread that owns the database: collects writes, one batch and one fsync for all of them.
+//! The writer thread, which owns the database and commits queued writes in one batch and one fsync.
 
 use super::LedgerError;
 use super::record::{Change, Contents};
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 /// Maximum number of requests that share one fsync.
 const GROUP_MAX: usize = 256;
-/// Pause before writes that must not be lost are tried again after a failure.
+/// Delay before retrying failed writes that must not be lost.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) enum Request {
@@ -22,9 +22,9 @@ type PendingWrite = (Vec<Change>, Box<dyn FnOnce() + Send>);
 
 pub(super) struct Writer {
     location: Location,
-    /// `None` after a failed write: sled then refuses all writes until it is opened again.
+    /// `None` after a failed write, because sled rejects all writes until it is reopened.
     store: Option<Store>,
-    /// Writes that must not be lost and are not durable yet, in their order.
+    /// Writes that must not be lost and are not yet durable, in order.
     pending: Vec<PendingWrite>,
 }
 
@@ -54,7 +54,7 @@ impl Writer {
             self.commit(group);
         }
         if !self.pending.is_empty() {
-            // Last chance to write before the process ends.
+            // Last chance to write before the process exits.
             self.commit(Vec::new());
         }
     }

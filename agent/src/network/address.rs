@@ -9,9 +9,9 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 use thiserror::Error;
 
-/// Ranges that are divided among the agents of a cluster: each agent has the subnet with its
-/// number, in the first range that overlaps with no network of its host. So containers on different
-/// nodes have different addresses.
+/// Ranges divided among a cluster's agents, so that container addresses are unique across nodes.
+/// Each agent uses the subnet with its share number, from the first range that does not overlap any
+/// of its host's networks.
 const SHARED: [Subnet; 4] = [
     Subnet::literal([10, 228, 0, 0], 14),
     Subnet::literal([10, 156, 0, 0], 14),
@@ -20,11 +20,12 @@ const SHARED: [Subnet; 4] = [
 ];
 /// Prefix length of an agent's share: 1,021 tasks per share, 256 shares per range.
 const SHARE_PREFIX: u8 = 22;
-/// At least this many shares count as given out: a bridge is not changed when more agents join.
+/// Minimum number of shares treated as allocated, so that the bridge need not change as agents
+/// join.
 const GIVEN_MIN: u32 = 16;
 
-/// Subnets tried in this order if the cluster gives no share. A /20 holds more tasks than a bridge
-/// has ports (1,024); home routers, Docker and Kubernetes rarely use these ranges.
+/// Fallback subnets, tried in order if the cluster assigns no share. A /20 holds more tasks than a
+/// bridge has ports (1,024). Home routers, Docker and Kubernetes rarely use these ranges.
 pub const CANDIDATES: [Subnet; 8] = [
     Subnet::literal([172, 31, 240, 0], 20),
     Subnet::literal([172, 29, 240, 0], 20),
@@ -63,13 +64,13 @@ impl Subnet {
         Subnet { base: u32::from_be_bytes(octets), prefix }
     }
 
-    /// The network that contains `address`; prefixes over 32 count as 32.
+    /// Returns the network that contains `address`. The prefix is capped at 32.
     pub fn containing(address: Ipv4Addr, prefix: u8) -> Subnet {
         let prefix = prefix.min(32);
         Subnet { base: u32::from(address) & mask(prefix), prefix }
     }
 
-    /// The share with this number in this range, if the range has that many.
+    /// Returns share `number` of this range, or `None` if the number is out of range.
     fn part(&self, number: u32) -> Option<Subnet> {
         let fits = number < 1 << (SHARE_PREFIX - self.prefix);
         let base = self.base + (number << (32 - SHARE_PREFIX));
@@ -97,8 +98,8 @@ impl Subnet {
         u32::from(address) & mask(self.prefix) == self.base
     }
 
-    /// Number of addresses for tasks: all but the network's, the gateway's and the broadcast
-    /// address.
+    /// Returns the number of task addresses, excluding the network, gateway and broadcast
+    /// addresses.
     fn hosts(&self) -> u32 {
         (1 << (32 - u32::from(self.prefix))) - 3
     }
@@ -136,13 +137,14 @@ impl FromStr for Subnet {
     }
 }
 
-/// The subnets that a share can stand for, the preferred first; none if the number is too high.
+/// Returns the candidate subnets for a share in order of preference, or none if its number is too
+/// high.
 pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
     SHARED.into_iter().filter_map(move |range| range.part(u32::from(share.number)))
 }
 
-/// Address ranges of containers on other agents, each as first and last address; without ranges
-/// that overlap with `taken`, because those belong to other networks.
+/// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
+/// overlap `taken`, because those belong to other networks.
 pub fn remote_ranges(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
     let given = u32::from(share.given).max(GIVEN_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(given.ilog2()).unwrap_or(SHARE_PREFIX);
@@ -154,10 +156,10 @@ pub fn remote_ranges(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv
         .collect()
 }
 
-/// The first of `preferred` and the candidates that no network in `taken` overlaps.
+/// Returns the first subnet from `preferred`, then `CANDIDATES`, that does not overlap `taken`.
 ///
 /// # Errors
-/// When none is free.
+/// No subnet is free.
 pub fn choose(
     preferred: impl IntoIterator<Item = Subnet>,
     taken: &[Subnet],
@@ -169,8 +171,8 @@ pub fn choose(
         .ok_or(AddressError::NoneFree)
 }
 
-/// Assigns addresses in order, starting again at the end of the subnet, so that a released address
-/// is not soon given to another task (peers and the kernel still remember its connections).
+/// Allocates addresses round-robin, so that a released address is not reused soon. Peers and the
+/// kernel may still track its connections.
 #[derive(Debug)]
 pub struct AddressPool {
     subnet: Subnet,
@@ -179,17 +181,17 @@ pub struct AddressPool {
 }
 
 impl AddressPool {
-    /// All addresses of `subnet` except those in `used`.
+    /// Creates a pool of the addresses in `subnet`, with those in `used` already allocated.
     pub fn new(subnet: Subnet, used: BTreeSet<Ipv4Addr>) -> AddressPool {
         let last = used.iter().next_back().map(|last| u32::from(*last)).unwrap_or(0);
         let next = last.saturating_sub(subnet.base + 1) % subnet.hosts();
         AddressPool { subnet, used, next }
     }
 
-    /// Takes a free address.
+    /// Allocates a free address.
     ///
     /// # Errors
-    /// When all are in use.
+    /// All addresses are in use.
     pub fn take(&mut self) -> Result<Ipv4Addr, AddressError> {
         let hosts = self.subnet.hosts();
         for _ in 0..hosts {
@@ -202,7 +204,7 @@ impl AddressPool {
         Err(AddressError::Exhausted(hosts))
     }
 
-    /// Marks an address that was found in use.
+    /// Marks an address as in use.
     pub fn mark(&mut self, address: Ipv4Addr) {
         self.used.insert(address);
     }

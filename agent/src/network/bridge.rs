@@ -1,6 +1,7 @@
 //! The bridge interface, its subnet, and the kernel settings it needs.
 //!
-//! An existing bridge is used as it is: containers of an earlier process are connected to it.
+//! An existing bridge is reused, because containers from a previous agent process may be attached
+//! to it.
 
 use super::address::{AddressError, AddressPool, Subnet, choose, remote_ranges, shares};
 use super::link::{LinkError, Links, Veth, disable_ipv6, veth_name};
@@ -42,7 +43,7 @@ pub enum BridgeError {
     Unpublish(#[source] PublishError),
 }
 
-/// The bridge; it exists and is up.
+/// A bridge that exists and is up.
 pub struct Bridge {
     name: String,
     index: u32,
@@ -53,18 +54,18 @@ pub struct Bridge {
 }
 
 impl Bridge {
-    /// Whether an interface of this name exists.
+    /// Returns whether an interface with this name exists.
     ///
     /// # Errors
-    /// When the kernel refuses to list interfaces.
+    /// The netlink request fails.
     pub async fn exists(name: &str) -> Result<bool, LinkError> {
         Ok(Links::open()?.index_of(name).await?.is_some())
     }
 
-    /// Finds the bridge or creates it, with the cluster's share of addresses if there is one.
+    /// Opens or creates the bridge, using the subnet share assigned by the cluster if there is one.
     ///
     /// # Errors
-    /// When no subnet is free or the kernel refuses.
+    /// No subnet is free, or the kernel rejects a request.
     pub async fn open(
         config: &NetworkConfig,
         publication: Publication,
@@ -98,10 +99,10 @@ impl Bridge {
         self.addresses.lock().expect("no holder of this lock panics")
     }
 
-    /// Takes a free address.
+    /// Allocates a free address.
     ///
     /// # Errors
-    /// When all are in use.
+    /// All addresses are in use.
     pub fn take_address(&self) -> Result<Ipv4Addr, AddressError> {
         self.addresses().take()
     }
@@ -116,7 +117,7 @@ impl Bridge {
         self.addresses().release(address);
     }
 
-    /// Connects a container's namespace; its interface has no address yet.
+    /// Connects a container's namespace to the bridge without assigning its interface an address.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -140,7 +141,7 @@ impl Bridge {
         self.links.remove(&veth_name(&self.name, task_id)).await
     }
 
-    /// Removes the veths of all tasks but these.
+    /// Removes the veths of all tasks that are not in `live`.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -173,8 +174,8 @@ impl Bridge {
     }
 }
 
-/// Returns whether a bridge may keep its subnet: any subnet, if neither the user nor the cluster
-/// sets one.
+/// Returns whether a bridge may keep its subnet. Any subnet is acceptable if neither the user nor
+/// the cluster specifies one.
 pub(super) fn subnet_is_acceptable(
     subnet: Subnet,
     config: &NetworkConfig,
@@ -217,7 +218,7 @@ async fn find_or_create(
     }
     let subnet = choose_subnet(links, config, share, existing).await?;
     let index = match existing {
-        // An earlier process ended between creating the bridge and giving it an address.
+        // A previous process exited between creating the bridge and assigning its address.
         Some(index) => index,
         None => {
             let made = links.create_bridge(name, subnet.gateway()).await;
@@ -245,7 +246,7 @@ async fn choose_subnet(
         };
     }
     let path = config.state_dir.join(SUBNET_FILE);
-    // A missing or damaged file does no harm: it only stores the previous choice.
+    // A missing or corrupt file is harmless, since it only records the previous choice.
     let before = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
     let again = before.filter(|before| subnet_is_acceptable(*before, config, share));
     let wishes = again.into_iter().chain(share.into_iter().flat_map(shares));

@@ -11,7 +11,7 @@ const DRAIN_MIN: Duration = Duration::from_millis(200);
 /// Maximum time that open connections can delay a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// States of a connection as the kernel writes them (include/net/tcp_states.h).
+/// TCP states as shown in `/proc/net/tcp` (include/net/tcp_states.h).
 const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
 
@@ -32,7 +32,7 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
     for family in ["tcp", "tcp6"] {
         match fs::read_to_string(format!("/proc/{pid}/net/{family}")) {
             Ok(table) => sockets.extend(table.lines().filter_map(socket).collect::<Vec<_>>()),
-            // A machine without IPv6.
+            // The host has no IPv6.
             Err(error) if error.kind() == io::ErrorKind::NotFound && family == "tcp6" => {}
             Err(error) => return Err(error),
         }

@@ -1,7 +1,7 @@
-//! The bridge and the host's ends of veth pairs, by rtnetlink in the agent's own namespace.
+//! Manages the bridge and the host ends of veth pairs through rtnetlink, in the agent's namespace.
 //!
-//! The kernel holds all state: which tasks have a link, and with which address, is read from the
-//! bridge's ports, so no copy here can be out of date.
+//! The kernel holds all state. Which tasks have a link, and with which address, is read from the
+//! bridge's ports, so there is no local copy to go stale.
 
 use super::address::Subnet;
 use bramble_core::model::TaskId;
@@ -24,15 +24,15 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::Mutex;
 
-/// Prefix of every host end's name, followed by digits of the task id's hash.
+/// Name prefix of a veth's host end, followed by a hash of the task ID.
 const VETH_PREFIX: &str = "bv";
-/// Hex digits of the hash; with the prefix within IFNAMSIZ (15 characters).
+/// Number of hex digits of the hash. With the prefix, the name fits IFNAMSIZ (15 characters).
 const VETH_DIGITS: usize = 12;
 /// Prefix of every host end's alias, followed by the container's address.
 const ALIAS_PREFIX: &str = "bramble ";
 /// Name of the container's end, the same as in Docker.
 pub const CONTAINER_INTERFACE: &str = "eth0";
-/// Longest interface name of Linux (IFNAMSIZ without the end mark).
+/// Maximum length of a Linux interface name (IFNAMSIZ minus the NUL terminator).
 pub const INTERFACE_NAME_MAX: usize = 15;
 
 #[derive(Debug, Error)]
@@ -57,7 +57,7 @@ fn netlink(
     move |source| LinkError::Netlink { operation, name: name.to_string(), source }
 }
 
-/// The name of a task's host end: short, and the same at every call.
+/// Returns the short, deterministic name of a task's host-side veth.
 pub fn veth_name(bridge: &str, task_id: &TaskId) -> String {
     let digest = Sha256::new()
         .chain_update(bridge)
@@ -67,8 +67,8 @@ pub fn veth_name(bridge: &str, task_id: &TaskId) -> String {
     format!("{VETH_PREFIX}{}", &hex::encode(digest)[..VETH_DIGITS])
 }
 
-/// A hardware address derived from the IP address: when another container gets the IP address, the
-/// ARP entries of its neighbours are still right.
+/// Derives a MAC address from an IP address, so that neighbors' ARP entries stay valid when another
+/// container reuses the IP address.
 pub fn hardware_address(ip: Ipv4Addr) -> Vec<u8> {
     // 0x02: locally administered, unicast.
     [&[0x02, 0x62][..], &ip.octets()].concat()
@@ -82,7 +82,7 @@ pub struct Veth {
     pub address: Option<Ipv4Addr>,
 }
 
-/// Netlink in the namespace of the thread that opened the socket.
+/// A netlink connection, bound to the namespace of the thread that opened it.
 #[derive(Clone, Debug)]
 pub struct Links {
     handle: Handle,
@@ -91,22 +91,23 @@ pub struct Links {
 }
 
 impl Links {
-    /// Opens a socket. Must be called inside a tokio runtime.
+    /// Opens a netlink socket. Must be called inside a Tokio runtime.
     ///
     /// # Errors
-    /// When the kernel refuses the socket.
+    /// The socket cannot be opened.
     pub fn open() -> Result<Links, LinkError> {
         let (connection, handle, _) = new_connection().map_err(LinkError::Socket)?;
         tokio::spawn(connection);
         Ok(Links { handle, listing: Arc::default() })
     }
 
-    /// The index of an interface, if it exists.
+    /// Returns the index of an interface, if it exists.
     ///
     /// # Errors
-    /// The kernel returns an error.
+    /// The netlink request fails.
     pub async fn index_of(&self, name: &str) -> Result<Option<u32>, LinkError> {
-        // Ask for one name, not for a list: the list grows with every task on the bridge.
+        // Query by name instead of dumping all links, since the list grows with every task on the
+        // bridge.
         let found = self.handle.link().get().match_name(name).execute().try_next().await;
         match found {
             Err(rtnetlink::Error::NetlinkError(e)) if e.raw_code() == -nix::libc::ENODEV => {
@@ -123,12 +124,12 @@ impl Links {
         links.await.map_err(netlink("list", "interfaces"))
     }
 
-    /// Creates the bridge, without an address and down.
+    /// Creates the bridge in the down state, without an IP address.
     ///
     /// # Errors
     /// The kernel rejects the request.
     pub async fn create_bridge(&self, name: &str, address: Ipv4Addr) -> Result<u32, LinkError> {
-        // Without a hardware address of its own the bridge would use the lowest one of its ports.
+        // Without its own MAC address, the bridge would use the lowest MAC address among its ports.
         let bridge =
             LinkMessageBuilder::<LinkBridge>::new(name).address(hardware_address(address)).build();
         let added = self.handle.link().add(bridge).execute().await;
@@ -136,7 +137,7 @@ impl Links {
         self.index_of(name).await?.ok_or_else(|| LinkError::NoBridge(name.to_string()))
     }
 
-    /// Gives an interface an address (replacing the same one) and sets it up.
+    /// Assigns an address to an interface (idempotently) and brings the interface up.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -151,7 +152,7 @@ impl Links {
         self.set_up(index).await
     }
 
-    /// Sets an interface up.
+    /// Brings an interface up.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -170,10 +171,10 @@ impl Links {
         add.map_err(netlink("add a default route via", gateway))
     }
 
-    /// The IPv4 address of an interface, if it has one.
+    /// Returns the IPv4 address of an interface, if it has one.
     ///
     /// # Errors
-    /// When the kernel refuses to list addresses.
+    /// Addresses cannot be listed.
     pub async fn address_of(&self, index: u32) -> Result<Option<(Ipv4Addr, u8)>, LinkError> {
         let all = self.addresses().await?;
         Ok(all
@@ -205,11 +206,11 @@ impl Links {
         Ok(all.collect())
     }
 
-    /// Every IPv4 network in which this host has an address or to which it has a route, except the
-    /// default route and those of the interface `except`.
+    /// Returns every IPv4 network that this host has an address in or a route to, excluding the
+    /// default route and the networks of interface `except`.
     ///
     /// # Errors
-    /// When the kernel refuses to list addresses or routes.
+    /// Addresses or routes cannot be listed.
     pub async fn networks(&self, except: Option<u32>) -> Result<Vec<Subnet>, LinkError> {
         let mut networks: Vec<Subnet> = self
             .addresses()
@@ -232,11 +233,11 @@ impl Links {
         Ok(networks)
     }
 
-    /// Creates a veth pair: one end is a port of the bridge, the other is `eth0` in the network
-    /// namespace `namespace`; the host's end is down.
+    /// Creates a veth pair. The host end is a bridge port and is left down; the other end is `eth0`
+    /// in `namespace`.
     ///
     /// # Errors
-    /// When the kernel refuses; then nothing is left.
+    /// The kernel rejects the request, in which case nothing is created.
     pub async fn create_veth(
         &self,
         name: &str,
@@ -259,8 +260,7 @@ impl Links {
         self.index_of(name).await?.ok_or_else(|| LinkError::NoBridge(name.to_string()))
     }
 
-    /// Stores the container's address in the alias of its host end (a port of the bridge) and sets
-    /// it up.
+    /// Records the container's address in the alias of its host-side veth and brings the veth up.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -278,21 +278,21 @@ impl Links {
         reflected.map_err(netlink("set hairpin mode on the veth of", address))
     }
 
-    /// The tasks' veth ends among the bridge's ports.
+    /// Returns the task veths attached to the bridge.
     ///
     /// # Errors
-    /// When the kernel refuses to list interfaces.
+    /// Interfaces cannot be listed.
     pub async fn veths(&self, bridge: u32) -> Result<Vec<Veth>, LinkError> {
         let links = self.links().await?;
         Ok(links.iter().filter_map(|link| veth_on(link, bridge)).collect())
     }
 
-    /// Removes an interface; one that does not exist is fine.
+    /// Removes an interface. Succeeds if it does not exist.
     ///
     /// # Errors
     /// The kernel rejects the request.
     pub async fn remove(&self, name: &str) -> Result<(), LinkError> {
-        // The interface may disappear in between, with its namespace or with the other end.
+        // The interface may disappear concurrently, along with its namespace or its peer.
         let Some(index) = self.index_of(name).await? else { return Ok(()) };
         match self.handle.link().del(index).execute().await {
             Err(rtnetlink::Error::NetlinkError(e)) if e.raw_code() == -nix::libc::ENODEV => Ok(()),
@@ -301,8 +301,8 @@ impl Links {
     }
 }
 
-/// Turns IPv6 off on an interface of the host: a link-local address there would only cause traffic
-/// (router solicitations, multicast DNS) and make containers reachable past the published ports.
+/// Disables IPv6 on a host interface. A link-local address would only generate traffic (router
+/// solicitations, multicast DNS) and expose containers beyond their published ports.
 pub fn disable_ipv6(name: &str) {
     let path = Path::new("/proc/sys/net/ipv6/conf").join(name).join("disable_ipv6");
     match fs::write(&path, "1") {

@@ -1,9 +1,9 @@
 //! Bridge networking: gives containers an interface, an address, and published ports.
 //!
-//! The executor creates a container's network namespace, which has no name; the agent only moves
-//! one end of a veth pair into it. So nothing is left when the container ends, and the bridge's
-//! ports are the list of attached tasks. The bridge is created when the first task needs it. Tasks
-//! on the host's network do not use this module.
+//! The executor creates a container's anonymous network namespace, and the agent only moves one end
+//! of a veth pair into it. Nothing is left behind when the container exits, and the bridge's ports
+//! are the list of attached tasks. The bridge is created when the first task needs it. Tasks with
+//! host networking do not use this module.
 
 mod address;
 mod bridge;
@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex};
 use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 
-/// Namespaces that are worked in at the same time; each needs a thread for a moment.
+/// Maximum number of namespaces configured concurrently. Each briefly needs its own thread.
 const NAMESPACES_MAX: usize = 8;
 
 #[derive(Debug, Error)]
@@ -64,12 +64,12 @@ pub enum NetworkError {
     PortTaken { transport: Transport, port: u16 },
 }
 
-/// The network of an agent's containers.
+/// Configuration of an agent's container network.
 #[derive(Clone, Debug)]
 pub struct NetworkConfig {
-    /// Interface name of the bridge, also in the name of the nftables table.
+    /// Interface name of the bridge, also used in the name of the nftables table.
     pub bridge: String,
-    /// `None`: the first candidate that overlaps with no network of this host.
+    /// `None` selects the first candidate that does not overlap any of the host's networks.
     pub subnet: Option<Subnet>,
     /// Directory in which the chosen subnet is stored.
     pub state_dir: PathBuf,
@@ -80,9 +80,9 @@ pub struct NetworkConfig {
 /// How ports are published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Publication {
-    /// By nftables if it works, else by the proxy.
+    /// Use nftables, and fall back to the userspace proxy.
     Auto,
-    /// By the proxy, whatever the kernel supports.
+    /// Always use the userspace proxy.
     Proxy,
 }
 
@@ -106,24 +106,24 @@ pub struct Network {
 /// The address and ports of a task.
 #[derive(Clone, Debug)]
 struct Attachment {
-    /// `None` until one is chosen.
+    /// `None` until an address is allocated.
     address: Option<Ipv4Addr>,
     ports: Vec<(Transport, u16)>,
 }
 
 impl Network {
-    /// Prepares the network; changes nothing on the host yet.
+    /// Initializes the network without changing anything on the host.
     ///
     /// # Errors
-    /// When the bridge's name is invalid.
+    /// The bridge name is invalid.
     pub fn open(config: NetworkConfig) -> Result<Network, NetworkError> {
         Network::open_with(config, Publication::Auto)
     }
 
-    /// Like [`Network::open`], with a choice how ports are published.
+    /// Like [`Network::open`], but selects how ports are published.
     ///
     /// # Errors
-    /// As [`Network::open`].
+    /// See [`Network::open`].
     pub fn open_with(
         config: NetworkConfig,
         publication: Publication,
@@ -144,12 +144,12 @@ impl Network {
         })
     }
 
-    /// Connects the container whose first process is `init_pid` and publishes its ports. The
-    /// process must not run the user's program yet. `share` says which addresses containers get
-    /// here.
+    /// Attaches the container whose init process is `init_pid` and publishes its ports. The
+    /// container's command must not have started yet. `share` determines this node's container
+    /// subnet.
     ///
     /// # Errors
-    /// When a port is taken, or any step fails; then nothing of the task is left.
+    /// A port is in use or another step fails. Any partial attachment is rolled back.
     pub async fn attach(
         &self,
         task_id: &TaskId,
@@ -174,8 +174,8 @@ impl Network {
         }
     }
 
-    /// Disconnects a task: its interface is removed, its ports are free. A task that is not
-    /// connected is fine.
+    /// Detaches a task, removing its interface and releasing its ports. Succeeds if the task is not
+    /// attached.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -190,8 +190,8 @@ impl Network {
         Ok(())
     }
 
-    /// Closes a task's ports while it still runs: new connections are refused at once, existing
-    /// ones can finish.
+    /// Unpublishes a running task's ports. New connections are refused immediately, and existing
+    /// connections can finish.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -203,12 +203,12 @@ impl Network {
         bridge.publishing.apply().await.map_err(NetworkError::Publish)
     }
 
-    /// Takes over a task that an earlier process of this agent attached. Its ports are published
-    /// with the next [`Network::prune`]. Until then nftables keeps the rules of the earlier
-    /// process, because a table with only the tasks adopted so far would interrupt the others.
+    /// Adopts a task that a previous agent process attached. Its ports are published by the next
+    /// [`Network::prune`]. Until then the previous nftables rules stay in place, because a table
+    /// with only the tasks adopted so far would cut off the rest.
     ///
     /// # Errors
-    /// When the process has exited or its namespace has no interface of this bridge.
+    /// The process has exited, or its namespace has no interface on this bridge.
     pub async fn adopt(
         &self,
         task_id: &TaskId,
@@ -229,7 +229,8 @@ impl Network {
     }
 
     /// Removes the interfaces and published ports of all tasks except `live`, and publishes the
-    /// ports of those. Call it once after the last [`Network::adopt`], before the first attach.
+    /// live tasks' ports. Call this once, after the last [`Network::adopt`] and before the first
+    /// attach.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -241,12 +242,14 @@ impl Network {
             self.forget(&bridge, task_id);
         }
         bridge.keep_veths(&live).await.map_err(NetworkError::Link)?;
-        // Also without a change: the table may still be that of the earlier process.
+        // Force a rewrite even if nothing changed, since the table may be from the previous
+        // process.
         bridge.publishing.change(|_| {});
         bridge.publishing.apply().await.map_err(NetworkError::Publish)
     }
 
-    /// Removes table and bridge unless a task is connected; returns whether nothing is left.
+    /// Removes the nftables table and the bridge unless a task is attached. Returns whether they
+    /// are gone.
     ///
     /// # Errors
     /// The kernel rejects the request.
@@ -261,7 +264,8 @@ impl Network {
         Ok(true)
     }
 
-    /// The bridge's address, from which the host connects to containers; `None` before first use.
+    /// Returns the bridge's address, from which the host connects to containers, or `None` before
+    /// first use.
     pub async fn gateway(&self) -> Option<Ipv4Addr> {
         self.subnet().await.map(|subnet| subnet.gateway())
     }
@@ -278,7 +282,7 @@ impl Network {
         }
     }
 
-    /// The problems that keep containers from using the network; none before the bridge exists.
+    /// Returns alerts for problems that break container networking. Empty until the bridge exists.
     pub async fn alerts(&self) -> Vec<HostAlert> {
         let bridge = self.bridge.lock().await.clone();
         match bridge {
@@ -292,7 +296,7 @@ impl Network {
         self.published.subscribe()
     }
 
-    /// The subnet of the bridge, once there is one.
+    /// Returns the bridge's subnet, if the bridge exists.
     pub async fn subnet(&self) -> Option<Subnet> {
         self.bridge.lock().await.as_ref().map(|bridge| bridge.subnet)
     }
@@ -314,7 +318,7 @@ impl Network {
         Ok(bridge)
     }
 
-    /// The bridge, if it exists already: this call must not create it.
+    /// Returns the bridge if it already exists. Never creates it.
     async fn existing_bridge(&self) -> Result<Option<Arc<Bridge>>, NetworkError> {
         if self.bridge.lock().await.is_none()
             && !Bridge::exists(&self.config.bridge).await.map_err(NetworkError::Link)?
@@ -332,7 +336,7 @@ impl Network {
         self.tasks.lock().expect("no holder of this lock panics")
     }
 
-    /// Records the ports of a task, unless another task or program has one of them.
+    /// Reserves a task's ports. Fails if another task or process is using any of them.
     fn reserve(
         &self,
         task_id: &TaskId,
@@ -394,7 +398,7 @@ impl Network {
         bridge.publishing.change(|maps| maps.extend(targets(ports, ip)));
     }
 
-    /// Removes everything that a task has on the bridge; the next `apply` closes its ports.
+    /// Removes a task's veth and address. The next `apply` unpublishes its ports.
     async fn remove_attachment(
         &self,
         bridge: &Bridge,
@@ -429,8 +433,8 @@ async fn flush_conntrack(address: Ipv4Addr) {
     }
 }
 
-/// Host ports of a task and their targets. Port 0 means no host port; container port 0 means the
-/// same number as on the host.
+/// Maps a task's host ports to their targets. Host port 0 means unpublished; container port 0 means
+/// the same number as the host port.
 fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
     let mut maps = PortMaps::new();
     for port in ports.iter().filter(|port| port.host_port != 0) {
@@ -444,7 +448,7 @@ fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
     maps
 }
 
-/// nftables would take connections to such a port away from the program that listens on it.
+/// Fails if a host process listens on one of the ports, since nftables would steal its traffic.
 fn check_ports_free(keys: &[(Transport, u16)]) -> Result<(), NetworkError> {
     for transport in [Transport::Tcp, Transport::Udp] {
         let mut wanted = keys.iter().filter(|(kind, _)| *kind == transport).peekable();

@@ -1,7 +1,7 @@
-//! Work inside a container's network namespace, on a thread of its own.
+//! Runs operations inside a container's network namespace, on a dedicated thread.
 //!
-//! `setns` changes only the calling thread, so that thread is never used for other work. The
-//! namespace has no name and no mount: it ends with the container's last process.
+//! `setns` affects only the calling thread, so that thread is never reused. The namespace is
+//! neither named nor mounted, so it is destroyed with the container's last process.
 
 use super::link::{CONTAINER_INTERFACE, LinkError, Links};
 use nix::sched::{CloneFlags, setns};
@@ -15,12 +15,13 @@ use std::path::Path;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-/// Bytes of stack of the thread that enters; netlink messages are small.
+/// Stack size of the namespace thread in bytes. Netlink messages are small.
 const STACK_BYTES: usize = 512 * 1024;
 
-/// Settings of the container's `/proc/sys/net`. When a container connects to a neighbour's
-/// published port at the host's address, the host sends a redirect to that neighbour, which does
-/// not have the host's address. And the bridge carries no IPv6.
+/// Sysctls under the container's `/proc/sys/net`. ICMP redirects are ignored: when a container
+/// connects to a neighbor's published port at the host's address, the host redirects it to the
+/// neighbor, which does not have that address. IPv6 is disabled because the bridge does not carry
+/// it.
 const SYSCTLS: [(&str, &str); 3] = [
     ("ipv4/conf/all/accept_redirects", "0"),
     ("ipv4/conf/eth0/accept_redirects", "0"),
@@ -51,18 +52,18 @@ pub enum NamespaceError {
     NoInterface(&'static str),
 }
 
-/// A network namespace held open: it stays the same one even if the pid is used again.
+/// An open handle to a network namespace, which stays valid even if the pid is reused.
 #[derive(Debug)]
 pub struct Namespace {
     file: File,
 }
 
 impl Namespace {
-    /// Opens the namespace that process `pid` is in.
+    /// Opens the network namespace of process `pid`.
     ///
     /// # Errors
-    /// When the process has exited, or uses the host's network (then its pid was used again, or it
-    /// is not a bridge container).
+    /// The process has exited, or it is in the host's namespace (its pid was reused, or it is not a
+    /// bridge container).
     pub fn of_process(pid: i32) -> Result<Namespace, NamespaceError> {
         let open = |source| NamespaceError::Open { pid, source };
         let file = File::open(format!("/proc/{pid}/ns/net")).map_err(open)?;
@@ -74,10 +75,10 @@ impl Namespace {
         Ok(Namespace { file })
     }
 
-    /// Gives the container's `eth0` its address and route, and sets `eth0` and `lo` up.
+    /// Assigns the container's `eth0` its address and default route, and brings `eth0` and `lo` up.
     ///
     /// # Errors
-    /// When the namespace cannot be entered or the kernel refuses.
+    /// The namespace cannot be entered, or the kernel rejects a request.
     pub async fn configure(
         &self,
         address: Ipv4Addr,
@@ -100,7 +101,7 @@ impl Namespace {
     /// Reads the address of the container's `eth0`.
     ///
     /// # Errors
-    /// When the namespace cannot be entered or has no such interface with an address.
+    /// The namespace cannot be entered, or `eth0` is missing or has no address.
     pub async fn address(&self) -> Result<Ipv4Addr, NamespaceError> {
         self.enter(|links| async move {
             let eth0 = interface(&links, CONTAINER_INTERFACE).await?;
@@ -126,7 +127,7 @@ impl Namespace {
             .name("netns".to_string())
             .stack_size(STACK_BYTES)
             .spawn(move || {
-                // Fails only if the caller no longer waits; then the result is not needed.
+                // Fails only if the caller has stopped waiting for the result.
                 let _ = sender.send(work_inside(&file, work));
             })
             .map_err(NamespaceError::Thread)?;
@@ -140,7 +141,7 @@ impl AsFd for Namespace {
     }
 }
 
-/// Sets a value in this thread's namespace: `/proc/sys/net` shows that of the thread that opens it.
+/// Sets a sysctl in this thread's namespace. `/proc/sys/net` is scoped to the thread that opens it.
 fn set_sysctl(switch: &str, value: &str) {
     match fs::write(Path::new("/proc/sys/net").join(switch), value) {
         Ok(()) => {}

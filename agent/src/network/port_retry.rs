@@ -1,9 +1,9 @@
-//! Waits for a port that was released just now.
+//! Retries until a recently released port becomes available.
 
 use std::time::{Duration, Instant};
 
-/// Maximum wait. A child process holds copies of all sockets of this one until it calls execve, so
-/// a port that was released just now may be in use a little longer.
+/// Maximum wait. A forked child holds copies of this process's sockets until it calls execve, so a
+/// port can stay in use briefly after it is released.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 

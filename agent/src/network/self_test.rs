@@ -9,11 +9,11 @@ use std::os::fd::AsFd;
 
 const BRIDGE: &str = "check0";
 
-/// Creates a bridge, a veth pair and a table with every kind of rule, and leaves them in place.
-/// The caller must be in a network namespace of its own.
+/// Creates a bridge, a veth pair and a table with every kind of rule, and leaves them in place. The
+/// caller must be in a dedicated network namespace.
 ///
 /// # Errors
-/// The first step that the kernel refuses.
+/// Returns the error from the first step that the kernel rejects.
 pub async fn self_test() -> Result<(), NetworkError> {
     let container = Ipv4Addr::new(10, 228, 0, 2);
     let subnet = Subnet::containing(container, 22);

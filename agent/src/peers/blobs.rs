@@ -15,7 +15,7 @@ const CHUNK_BYTES: usize = 128 * 1024;
 /// Maximum time for the peer to accept one chunk. After that, its slot goes to another peer.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The parts of an image, if all of them are here.
+/// Lists the parts of an image, if all of them are available locally.
 pub(super) async fn describe(images: &Images, name: &str, reference: &str) -> PeerReply {
     match images.parts(reference, name).await {
         Ok(Some(image)) => PeerReply::Image(image),

@@ -1,4 +1,4 @@
-//! Decides after a restart what to do with each task that an earlier agent process had.
+//! Decides what to do with each task left by a previous agent process.
 
 use super::driver::RecoveredTask;
 use super::terminal_status::{TerminalStatus, executor_died, host_rebooted, terminal_status};
@@ -8,7 +8,7 @@ use bramble_core::model::{Assignment, TaskState};
 /// The action to take for one task after an agent restart.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Recovery<C> {
-    /// The container exists: continue with it.
+    /// The container exists, so adopt it.
     AdoptCreated(C),
     AdoptRunning(C),
     /// The task exited, and the exit has not been reported.
@@ -23,7 +23,7 @@ pub(super) enum Recovery<C> {
     Clean,
 }
 
-/// Decides by the assignment, the ledger's facts, and what is on the host.
+/// Chooses the recovery action from the assignment, the ledger record and the state of the host.
 pub(super) fn recovery<C>(
     assignment: Option<&Assignment>,
     facts: Option<&TaskRecord>,
@@ -32,7 +32,7 @@ pub(super) fn recovery<C>(
 ) -> Recovery<C> {
     if facts.is_some_and(|facts| facts.state.is_terminal()) {
         return match found {
-            // The end was reported, so a container that still exists must be stopped.
+            // A terminal status was already reported, so any remaining container must be stopped.
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
             }
@@ -65,14 +65,15 @@ pub(super) fn recovery<C>(
     }
 }
 
-/// An assigned task of which no container exists.
+/// Chooses the recovery action for an assigned task that has no container.
 fn recover_missing<C>(facts: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> {
     let Some(facts) = facts else {
         return Recovery::StartFresh;
     };
     match facts.state {
         TaskState::Staging => Recovery::StartFresh,
-        // The task may have run just before a power cut; within one boot its container would exist.
+        // Safe only within the same boot, where a started task would still have its container.
+        // After a reboot, the task may have run just before a power cut.
         TaskState::Starting if facts.boot_id == boot_id => Recovery::StartFresh,
         _ if facts.boot_id != boot_id => Recovery::Report(host_rebooted()),
         _ => Recovery::Report(executor_died(facts.stop_reason.as_ref().map(StopReason::text))),

@@ -9,17 +9,17 @@ use std::sync::Arc;
 /// The result of comparing an assignment set with the current assignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AssignmentDiff {
-    /// The set is older than the agent's: the leader that sent it has an older state.
+    /// The set is older than the agent's, because the leader that sent it has older state.
     Stale,
-    /// The set is a difference from a generation that the agent does not have.
+    /// The set is a delta against a generation that the agent does not have.
     Gap,
-    /// The assignments that really change.
+    /// The assignments that differ from the current ones.
     Change { put: Vec<Arc<Assignment>>, remove: Vec<TaskId> },
 }
 
-/// Compares a set with the assignments of `generation`.
+/// Compares a set with the current assignments at `generation`.
 ///
-/// A set of the same generation is accepted again: each session begins with a complete one.
+/// A set of the same generation is accepted, because every session starts with a complete set.
 pub fn diff_assignments(
     generation: u64,
     held: &BTreeMap<TaskId, Arc<Assignment>>,

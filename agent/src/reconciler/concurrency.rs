@@ -4,13 +4,13 @@ use bramble_core::model::{InstanceId, TaskId};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-/// Tasks whose container is being created at the same time. More would only share the same cores:
-/// one start takes about 30 ms of CPU.
+/// Maximum concurrent container starts. Each takes about 30 ms of CPU, so more would only compete
+/// for the same cores.
 pub(super) const STARTS_MAX: usize = 8;
 /// Maximum concurrent starts of job runs. They are also limited to one per two CPUs, because status
 /// reports and the cleanup of earlier runs keep the other CPU busy.
 const RUNS_STARTED_MAX: usize = 6;
-/// Tasks whose image is being fetched at the same time: they share bandwidth and disk anyway.
+/// Maximum concurrent image fetches. More would only compete for bandwidth and disk.
 const FETCHES_MAX: usize = 8;
 /// Maximum number of probes that run at the same time.
 const PROBES_MAX: usize = 64;
@@ -18,7 +18,7 @@ const PROBES_MAX: usize = 64;
 pub(super) struct ConcurrencyLimits {
     starts: Semaphore,
     runs: Semaphore,
-    /// Apps that start, or wait for their turn.
+    /// Number of app tasks that are starting or waiting for a permit.
     apps: watch::Sender<usize>,
     pub(super) fetches: Semaphore,
     pub(super) probes: Arc<Semaphore>,
@@ -28,7 +28,7 @@ pub(super) struct ConcurrencyLimits {
 /// containers could never start.
 pub(super) struct StartPermit<'a> {
     _among_runs: Option<SemaphorePermit<'a>>,
-    /// `None` only if the gates were closed, which they never are.
+    /// `None` only if the semaphore is closed, which never happens.
     _place: Option<SemaphorePermit<'a>>,
     _app: Option<AppStart<'a>>,
 }

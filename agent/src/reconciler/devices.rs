@@ -1,5 +1,5 @@
-//! Stops tasks whose device was unplugged: it may be plugged into another node a moment later, and
-//! the app then runs there.
+//! Stops tasks whose device was unplugged, so that the app can move if the device is plugged into
+//! another node.
 
 use super::task_runner::StopRequest;
 use super::{Driver, Reconciler};
@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 pub const UNPLUGGED: &str = "no longer connected to this node";
 
 impl<P: Driver> Reconciler<P> {
-    /// Stops tasks that have a device which is not in `here`. They are reported as killed: the app
-    /// did not fail, so its next launch need not wait.
+    /// Stops tasks that hold a device not listed in `here`. They are reported as killed instead of
+    /// failed, so no launch backoff applies.
     pub(super) fn stop_tasks_with_missing_devices(&mut self, here: &BTreeSet<String>) {
         let living = self.roster.snapshot().into_iter();
         let living = living

@@ -1,6 +1,6 @@
 //! Disconnected operation. While no master is reachable, the reconciler restarts exited tasks and
-//! stops tasks whose apps must not run without a master. `core::alone` defines the rules; this
-//! module applies them.
+//! stops tasks whose apps must not run without a master. `core::disconnected` defines the rules;
+//! this module applies them.
 //!
 //! A restarted task keeps its ID: an unacknowledged terminal status is withdrawn, and the next
 //! report says that the task is starting. If a master did receive the terminal status, it unassigns
@@ -21,18 +21,18 @@ use tokio::sync::watch;
 /// actions.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The agent's connection to the masters, and what depends on it.
+/// The agent's connection state, with the restart backoffs and lease that depend on it.
 pub(super) struct Connectivity {
-    /// When the last session with a leader ended; `None` while there is one.
+    /// When the last session with a leader ended, or `None` while connected.
     disconnected_at_ms: Option<u64>,
     /// Backoff before each failing task is restarted locally.
     delays: BTreeMap<TaskId, LaunchDelay>,
-    /// Time until which tasks that need a lease may run; 0 = none yet.
+    /// The lease deadline, or 0 if no lease has been granted.
     pub(super) lease: watch::Sender<u64>,
 }
 
 impl Connectivity {
-    /// A new agent has no session yet.
+    /// Starts disconnected, since a new agent has no session yet.
     pub(super) fn new() -> Self {
         let without_ms = Some(crate::clock::uptime_ms());
         Self {
@@ -48,7 +48,7 @@ impl Connectivity {
 }
 
 impl<P: Driver> Reconciler<P> {
-    /// A session with a leader began or ended.
+    /// Records that a session with a leader started or ended.
     pub(super) fn set_connected(&mut self, led: bool) {
         let without_ms = &mut self.connectivity.disconnected_at_ms;
         match led {
@@ -57,7 +57,7 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// Tasks that need a lease may run until this time.
+    /// Extends the lease to `until_ms`. Never shortens it.
     pub(super) fn renew(&self, until_ms: u64) {
         self.connectivity.lease.send_if_modified(|held| {
             let later = *held < until_ms;
@@ -66,7 +66,7 @@ impl<P: Driver> Reconciler<P> {
         });
     }
 
-    /// Sets how long a task that has just ended waits before it is started again here.
+    /// Updates the local restart backoff of a task that has just exited.
     pub(super) fn update_backoff(&mut self, id: &TaskId) {
         let (Some(task), Some(facts)) =
             (self.task_table.assignments.get(id), self.task_table.facts.get(id))
@@ -78,7 +78,7 @@ impl<P: Driver> Reconciler<P> {
         *delay = disconnected::delay_after(*delay, facts.state, strategy, now);
     }
 
-    /// Time until [`Reconciler::reconcile_disconnected`] has to be called again.
+    /// Returns the time until [`Reconciler::reconcile_disconnected`] must be called again.
     pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
         let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.down)?;
         let tasks = self.roster.snapshot();
@@ -108,7 +108,7 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// The time at which a task is to be started or stopped.
+    /// Returns the time at which a task is due to be restarted or stopped.
     fn due(&self, id: &TaskId, seen: ObservedState, without_ms: u64) -> Option<u64> {
         let task = self.task_table.assignments.get(id)?;
         let policy = &task.spec.alone;
@@ -117,7 +117,8 @@ impl<P: Driver> Reconciler<P> {
                 disconnected::stop_at(policy, without_ms)
             }
             ObservedState::Stopping => None,
-            // Its container is still being removed, and a new one has the same name.
+            // The old container is still being removed, and the new container would have the same
+            // name.
             ObservedState::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
             ObservedState::Ended => {
                 disconnected::restart_at(policy, &self.ended(id, task), without_ms)
@@ -148,8 +149,8 @@ impl<P: Driver> Reconciler<P> {
     }
 }
 
-/// The assignment for another start of a task that has run before: its files are in the sandbox and
-/// its image is on this node, so nothing is fetched over a network that may be down.
+/// Returns the assignment for restarting a task that has run before. Its files and image are
+/// already on this node, so downloads are disabled in case the network is down.
 pub(super) fn without_downloads(task: Arc<Assignment>) -> Arc<Assignment> {
     let mut again = (*task).clone();
     let containers = again.spec.pod.iter_mut().map(|container| &mut container.spec);

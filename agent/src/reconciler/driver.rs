@@ -17,7 +17,7 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContainerExit {
     Exited(ExitRecord),
-    /// Its executor died without a report; no process of the container runs anymore.
+    /// The executor died without an exit record. No container processes remain.
     ExecutorDied,
     /// Every container of a pod has exited.
     Pod(PodExits),
@@ -30,14 +30,14 @@ pub enum RecoveredTask<C> {
     Created(C),
     Running(C),
     Ended(ContainerExit),
-    /// Without an executor: no process runs, but files may be left.
+    /// The executor is gone. No processes are running, but files may remain.
     Dead,
 }
 
 /// Reports the progress of a fetch to the user.
 pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
-/// One container, from its creation to its end.
+/// A container, from creation to exit.
 pub trait Container: Send + Sync + 'static {
     /// Starts the container's process.
     fn start(&self) -> impl Future<Output = Result<(), TerminalStatus>> + Send;
@@ -45,26 +45,26 @@ pub trait Container: Send + Sync + 'static {
     /// Applies the limits of `spec` to the running container. Unchanged limits are a no-op.
     fn resize(&self, spec: &TaskSpec) -> impl Future<Output = Result<(), TerminalStatus>> + Send;
 
-    /// Lets the container run until this time (CLOCK_BOOTTIME, milliseconds) if it needs a lease;
-    /// it then ends by itself, also without an agent.
+    /// Extends the container's lease, if it needs one, to `until_ms` (CLOCK_BOOTTIME). At that
+    /// deadline the container is stopped even if no agent is running.
     fn renew(&self, until_ms: u64) -> impl Future<Output = ()> + Send;
 
-    /// SIGTERM, then SIGKILL after the grace period. A shorter grace period replaces a longer one.
-    /// Only [`Container::wait`] reports the end.
+    /// Sends SIGTERM, then SIGKILL after the grace period. A shorter grace period replaces a longer
+    /// one. Use [`Container::wait`] to wait for the exit.
     fn stop(&self, grace_ms: u64) -> impl Future<Output = ()> + Send;
 
-    /// Resolves when the container has exited. The future may be dropped and called again.
+    /// Resolves when the container has exited. Cancel-safe.
     fn wait(&self) -> impl Future<Output = ContainerExit> + Send;
 
-    /// The container's own address, on networks that have one.
+    /// Returns the container's IP address, if it has its own.
     fn ip(&self) -> Option<String>;
 
-    /// The health check of its image, if its app defines none.
+    /// Returns the image's health check, if the app defines none.
     fn image_check(&self) -> Option<HealthCheck> {
         None
     }
 
-    /// The ends of a pod's containers as they happen; an app has none.
+    /// Returns a receiver for the exits of a pod's containers, or `None` for an app.
     fn ends(&self) -> Option<watch::Receiver<PodExits>> {
         None
     }
@@ -75,49 +75,49 @@ pub trait Driver: CommandRunner {
     type Image: Send;
     type Container: Container;
 
-    /// Encrypts the secrets of a new set before any of it is written. Tasks in `held` keep the
-    /// values they have.
+    /// Encrypts the secrets in a new assignment set before it is persisted. Tasks in `held` keep
+    /// their existing values.
     fn seal(
         &self,
         set: &mut AssignmentSet,
         held: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError>;
 
-    /// Fetches the image and files that the task needs. The future may be dropped at any point.
+    /// Fetches the image and files that the task needs. Cancel-safe.
     fn fetch(
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
     ) -> impl Future<Output = Result<Self::Image, TerminalStatus>> + Send;
 
-    /// Creates sandbox, container and network; the program does not run yet. Leaves nothing behind
-    /// if that fails. The future is never dropped before it resolves.
+    /// Creates the sandbox, container and network without starting the command. Leaves nothing
+    /// behind on failure. The future is never cancelled.
     fn create(
         &self,
         assignment: &Assignment,
         image: Self::Image,
     ) -> impl Future<Output = Result<Self::Container, TerminalStatus>> + Send;
 
-    /// Releases what an exited task no longer needs (its network, its ports).
+    /// Releases an exited task's network and ports.
     fn release(&self, task_id: &TaskId) -> impl Future<Output = ()> + Send;
 
-    /// Removes everything except the sandbox, also the exit record, which is in the ledger by then.
-    /// For a pod it is called once for each container, and last for the pod itself.
+    /// Removes everything except the sandbox, including the exit record, which the ledger holds by
+    /// then. For a pod, this is called for each container and finally for the pod itself.
     fn clean(&self, task_id: &TaskId) -> impl Future<Output = ()> + Send;
 
-    /// Finds containers that run or have exited since the last agent process, those of a pod as
-    /// one; removes networks that belong to none of them.
+    /// Finds the running and exited containers left by the previous agent process, grouped by pod,
+    /// and removes orphaned networks.
     fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> impl Future<Output = BTreeMap<TaskId, RecoveredTask<Self::Container>>> + Send;
 
-    /// The last lines that a task wrote to its standard error; empty if it wrote none.
+    /// Returns the last lines that a task wrote to stderr, if any.
     fn last_output(&self, _task_id: &TaskId) -> impl Future<Output = String> + Send {
         std::future::ready(String::new())
     }
 
-    /// Removes sandboxes of exited tasks that are old, many or large; never those in `keep`.
+    /// Garbage-collects sandboxes of exited tasks by age, count and size, except those in `keep`.
     fn sweep(&self, keep: BTreeSet<TaskId>) -> impl Future<Output = ()> + Send;
 
     /// Removes volumes with their data; returns those that were removed.

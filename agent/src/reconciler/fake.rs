@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Maximum wait for something that must happen; no result depends on it.
+/// Timeout for events that must happen. No test result depends on its value.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake host that tests control.
@@ -22,13 +22,13 @@ pub(crate) struct FakeHost {
 
 #[derive(Default)]
 pub(crate) struct FakeHostState {
-    /// Containers by task: whether they were started, and the ending that a test set.
+    /// Containers by task, each with the exit that the test has set, if any.
     pub(crate) containers: BTreeMap<TaskId, FakeContainerState>,
     pub(crate) log: Vec<String>,
     pub(crate) creating: usize,
     pub(crate) creating_most: usize,
     pub(crate) hold_fetch: bool,
-    /// As `hold_fetch`, for tasks with an image only.
+    /// Like `hold_fetch`, but only for tasks with an image.
     pub(crate) hold_images: bool,
     pub(crate) hold_create: bool,
     pub(crate) refuse: Option<TerminalStatus>,
@@ -37,7 +37,7 @@ pub(crate) struct FakeHostState {
     pub(crate) probed: BTreeSet<TaskId>,
     pub(crate) refuse_resize: Option<TerminalStatus>,
     pub(crate) found: Vec<(TaskId, &'static str)>,
-    /// Time until which each container may run.
+    /// The lease deadline of each container.
     pub(crate) leases: BTreeMap<TaskId, u64>,
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn exited(code: i32, stopped: bool) -> ExitRecord {
     ExitRecord { code, oom: false, stopped, failure: None, lease_over: false }
 }
 
-/// An agent on a machine, over a ledger in `directory`.
+/// An agent running on a fake host, with a real ledger.
 pub(crate) struct Agent {
     pub(crate) handle: ReconcilerHandle,
     pub(crate) machine: Arc<FakeHost>,
@@ -240,14 +240,14 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// An agent with a session, so that masters decide.
+    /// Starts an agent that is connected to a leader.
     pub(crate) async fn start(directory: &Path, machine: &Arc<FakeHost>, boot_id: &str) -> Agent {
         let agent = Self::start_disconnected(directory, machine, boot_id).await;
         agent.handle.set_connected(true).await;
         agent
     }
 
-    /// An agent that has not found a master yet.
+    /// Starts an agent that has not reached a master yet.
     pub(crate) async fn start_disconnected(
         directory: &Path,
         machine: &Arc<FakeHost>,
@@ -263,7 +263,7 @@ impl Agent {
         Agent { handle, machine: Arc::clone(machine), leave, running, generation }
     }
 
-    /// The agent's process ends; its containers continue.
+    /// Simulates the agent process exiting while its containers keep running.
     pub(crate) async fn leave(self) {
         self.leave.cancel();
         self.running.await.unwrap();
@@ -275,13 +275,13 @@ impl Agent {
         assert_eq!(self.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Applied);
     }
 
-    /// Waits until all earlier events were handled: they are handled in order.
+    /// Waits until all earlier events have been handled, relying on their in-order processing.
     pub(crate) async fn settle(&self) {
         let set = AssignmentSet::default();
         assert_eq!(self.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Stale);
     }
 
-    /// Every status that waits for a master.
+    /// Returns all unacknowledged statuses.
     pub(crate) fn waiting(&self) -> Vec<TaskStatus> {
         self.handle.outbox.take_unsent(&mut BTreeSet::new())
     }

@@ -17,7 +17,7 @@ pub struct TaskStates(RwLock<TaskStatesInner>);
 #[derive(Default)]
 struct TaskStatesInner {
     tasks: BTreeMap<TaskId, ObservedState>,
-    /// Containers of pods, by their own ids.
+    /// Pod containers, keyed by their own task IDs.
     containers: BTreeMap<TaskId, PodMembership>,
 }
 
@@ -39,22 +39,22 @@ impl TaskStatesInner {
 }
 
 impl TaskStates {
-    /// The state of a task, or of a container of a pod; `None` if it is unknown.
+    /// Returns the state of a task or pod container, or `None` if it is unknown.
     pub fn state_of(&self, id: &TaskId) -> Option<ObservedState> {
         self.read().state_of(id)
     }
 
-    /// Counts the tasks that have not ended.
+    /// Returns the number of non-terminal tasks.
     pub fn active_count(&self) -> usize {
         self.snapshot().values().filter(|seen| **seen != ObservedState::Ended).count()
     }
 
-    /// Tasks, without the containers of pods.
+    /// Returns the state of every task, excluding individual pod containers.
     pub(super) fn snapshot(&self) -> BTreeMap<TaskId, ObservedState> {
         self.read().tasks.clone()
     }
 
-    /// All tasks that may still write into their sandbox, containers of pods included.
+    /// Returns all tasks that may still write to their sandbox, including pod containers.
     pub(super) fn active_ids(&self) -> Vec<TaskId> {
         let sight = self.read();
         let all = sight.tasks.keys().chain(sight.containers.keys());
@@ -106,7 +106,7 @@ impl TaskStates {
     }
 }
 
-/// The handle of a reconciler.
+/// A handle for sending events to the reconciler.
 #[derive(Clone)]
 pub struct ReconcilerHandle {
     pub(super) events: mpsc::Sender<Event>,
@@ -118,10 +118,10 @@ pub struct ReconcilerHandle {
 }
 
 impl ReconcilerHandle {
-    /// Uses an assignment set; resolves once it is on disk (or refused).
+    /// Applies an assignment set. Resolves once the set is persisted or rejected.
     ///
     /// # Errors
-    /// When the disk does not accept the set: then nothing changed.
+    /// The set cannot be persisted, in which case nothing changes.
     pub async fn apply_assignments(
         &self,
         set: AssignmentSet,
@@ -132,51 +132,52 @@ impl ReconcilerHandle {
         result.await.map_err(|_| ReconcileError::Gone)?
     }
 
-    /// Reports that the master has committed these reports.
+    /// Notifies the reconciler that the master has committed these reports.
     pub async fn acknowledge(&self, keys: Vec<StatusKey>) {
-        // Without a reconciler the next agent process sends the reports again.
+        // If the reconciler has stopped, the next agent process resends the reports.
         let _ = self.events.send(Event::Acknowledged(keys)).await;
     }
 
     /// Reports that a session with a leader began or ended.
     pub async fn set_connected(&self, led: bool) {
-        // Without a reconciler nothing depends on it.
+        // The connection state is irrelevant once the reconciler has stopped.
         let _ = self.events.send(Event::LeaderConnected(led)).await;
     }
 
-    /// Tasks that need a lease may run until this time (CLOCK_BOOTTIME, milliseconds).
+    /// Extends the lease to `until_ms` (CLOCK_BOOTTIME).
     pub async fn renew(&self, until_ms: u64) {
-        // As above; executors keep the time they were given.
+        // If the reconciler has stopped, executors keep their current deadline.
         let _ = self.events.send(Event::Lease(until_ms)).await;
     }
 
     /// Sets the complete list of volumes that the cluster has released.
     pub async fn release_volumes(&self, ids: BTreeSet<VolumeId>) {
-        // Without a reconciler the order comes again in the next session.
+        // If the reconciler has stopped, the list is resent in the next session.
         let _ = self.events.send(Event::VolumesReleased(ids)).await;
     }
 
-    /// These devices are plugged in, and no others: tasks that have another one are ended.
+    /// Sets the complete list of connected devices. Tasks that hold any other device are stopped.
     pub async fn devices(&self, keys: BTreeSet<String>) {
-        // Without a reconciler no task is started, and the next one gets the list again.
+        // If the reconciler has stopped, no task can start, and the next reconciler gets the list
+        // again.
         let _ = self.events.send(Event::Devices(keys)).await;
     }
 
-    /// Everything assigned to this agent, in the order of the task ids.
+    /// Returns all tasks assigned to this agent, sorted by task ID.
     ///
     /// # Errors
-    /// When the reconciler has exited.
+    /// The reconciler has stopped.
     pub async fn tasks(&self) -> Result<Vec<LocalTask>, ReconcileError> {
         let (reply, told) = oneshot::channel();
         self.events.send(Event::ListTasks(reply)).await.map_err(|_| ReconcileError::Gone)?;
         told.await.map_err(|_| ReconcileError::Gone)
     }
 
-    /// Stops every task with its grace period and starts no more; resolves when all have exited and
-    /// this is on disk. The assignments stay: the cluster replaces the tasks.
+    /// Stops every task with its grace period and starts no new ones. Resolves when all exits are
+    /// persisted. The assignments are retained, and the cluster replaces the tasks.
     ///
     /// # Errors
-    /// When the reconciler has exited.
+    /// The reconciler has stopped.
     pub async fn stop_all(&self) -> Result<(), ReconcileError> {
         let (done, all_ended) = oneshot::channel();
         self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Gone)?;

@@ -13,14 +13,14 @@ pub struct LocalTask {
     pub state: TaskState,
     pub healthy: Option<bool>,
     pub ip: Option<String>,
-    /// `None` if the task does not run, or has run since an earlier boot.
+    /// `None` if the task has not started running during the current boot.
     pub running_for: Option<Duration>,
     /// The containers of a pod; empty for an app.
     pub containers: Vec<ContainerStatus>,
 }
 
 impl<P: Driver> Reconciler<P> {
-    /// All assigned tasks, in the order of their ids.
+    /// Returns all assigned tasks, sorted by ID.
     pub(super) fn local_tasks(&self) -> Vec<LocalTask> {
         let now_ms = clock::uptime_ms();
         let told = self.task_table.assignments.iter().map(|(id, assignment)| {

@@ -1,4 +1,4 @@
-//! Statuses that are on disk and not acknowledged yet: what a session has to send.
+//! The queue of persisted, unacknowledged statuses that a session must send.
 
 use bramble_core::model::TaskStatus;
 use bramble_protocol::message::StatusKey;
@@ -9,24 +9,26 @@ use tokio::sync::watch;
 /// Maximum number of statuses in one frame.
 const FRAME_STATUSES_MAX: usize = 256;
 
-/// The reconciler adds a status once the ledger has it on disk; the session reads them.
+/// Unacknowledged statuses. The reconciler adds each status once it is persisted, and the session
+/// sends it.
 pub struct Outbox {
     statuses: Mutex<BTreeMap<StatusKey, TaskStatus>>,
     changed: watch::Sender<()>,
 }
 
 impl Outbox {
-    /// Starts with the statuses that the ledger still has.
+    /// Creates an outbox with the statuses remaining in the ledger.
     pub fn new(statuses: BTreeMap<StatusKey, TaskStatus>) -> Self {
         Self { statuses: Mutex::new(statuses), changed: watch::Sender::new(()) }
     }
 
-    /// Changes whenever a status was added.
+    /// Returns a receiver that is notified whenever a status is added.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Statuses not among `sent`, in the order of their sequence within a task, marked as sent.
+    /// Returns up to one frame of statuses that are not in `sent`, in sequence order per task, and
+    /// adds them to `sent`.
     pub fn take_unsent(&self, sent: &mut BTreeSet<StatusKey>) -> Vec<TaskStatus> {
         let statuses = self.lock();
         sent.retain(|key| statuses.contains_key(key));
@@ -40,7 +42,7 @@ impl Outbox {
         unsent
     }
 
-    /// Returns whether no status waits for a master.
+    /// Returns whether all statuses have been acknowledged.
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }

@@ -1,8 +1,8 @@
-//! Several containers as one task: started together, stopped together, and ended by the rules of
-//! Mesos' default executor.
+//! Runs several containers as one task. They start and stop together, and the pod terminates by the
+//! rules of Mesos' default executor.
 //!
-//! Owns how the end of one container affects its pod: after a success the others continue, after a
-//! failure they are stopped. Does not know how a container is created.
+//! If a container succeeds, the others keep running; if it fails, they are stopped. Creating the
+//! containers is the driver's job.
 
 mod assemble;
 mod status;
@@ -23,7 +23,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// The assignment of one container of a pod: its own specification with the pod's network.
+/// Returns the assignment for one container of a pod: its own spec plus the pod's network.
 pub fn member(pod: &Assignment, task: &PodTask) -> Assignment {
     let spec = TaskSpec {
         network: pod.spec.network.clone(),
@@ -34,7 +34,7 @@ pub fn member(pod: &Assignment, task: &PodTask) -> Assignment {
     Assignment { task_id: task.task_id.clone(), spec, ..pod.clone() }
 }
 
-/// The ids under which a task has files on its node: those of a pod's containers, and last its own.
+/// Returns the IDs under which a task has files on its node: each pod container's, then its own.
 pub fn task_ids(assignment: &Assignment) -> impl Iterator<Item = &TaskId> {
     let containers = assignment.spec.pod.iter().map(|task| &task.task_id);
     containers.chain([&assignment.task_id])
@@ -47,7 +47,7 @@ pub enum TaskContainers<C> {
     Pod(Pod<C>),
 }
 
-/// One container of a pod, as it was created or found.
+/// One container of a newly created or recovered pod.
 #[derive(Debug)]
 pub enum PodPart<C> {
     Live(C),
@@ -59,7 +59,7 @@ pub enum PodPart<C> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodExits {
     pub endings: Vec<Option<ContainerExit>>,
-    /// The first container that failed, because of which the others are stopped.
+    /// Index of the first container that failed, which causes the others to be stopped.
     pub culprit: Option<usize>,
 }
 
@@ -90,7 +90,7 @@ impl PodExits {
     }
 }
 
-/// Returns whether a container ended with success.
+/// Returns whether a container exited successfully.
 fn is_success(ending: &ContainerExit) -> bool {
     match ending {
         ContainerExit::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
@@ -100,7 +100,7 @@ fn is_success(ending: &ContainerExit) -> bool {
 }
 
 impl<C: Container> Pod<C> {
-    /// Treats the containers of `pod` as one; `parts` are in the order of their definition.
+    /// Groups the containers of `pod`. `parts` must be in definition order.
     pub fn new(pod: &Assignment, parts: Vec<PodPart<C>>) -> Self {
         let mut ends = PodExits { endings: vec![None; parts.len()], culprit: None };
         let mut members = Vec::with_capacity(parts.len());
@@ -119,7 +119,7 @@ impl<C: Container> Pod<C> {
         Self { members, ip, ends: watch::Sender::new(ends), stopping: AtomicBool::new(false) }
     }
 
-    /// Stops all running containers: each within `grace_ms`, and no later than its own grace
+    /// Stops all running containers, each within the shorter of `grace_ms` and its own grace
     /// period.
     async fn stop_all(&self, grace_ms: u64) {
         self.stopping.store(true, Ordering::Relaxed);
@@ -152,7 +152,7 @@ impl<C: Container> Pod<C> {
         Ok(())
     }
 
-    /// Gives each container that runs the limits of its own specification.
+    /// Applies to each running container the limits from its own spec.
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
         for ((member, task), ended) in self.members.iter().zip(&spec.pod).zip(ended) {
@@ -164,7 +164,7 @@ impl<C: Container> Pod<C> {
         Ok(())
     }
 
-    /// Waits for the end of all containers. When one fails, this stops the others.
+    /// Waits for all containers to exit. If one fails, stops the others.
     async fn wait(&self) -> PodExits {
         let waits = self.members.iter().enumerate().filter_map(|(at, member)| {
             let container = member.container.as_ref()?;

@@ -14,9 +14,9 @@ pub(super) struct ReleasedVolumes {
     ordered: BTreeSet<VolumeId>,
     /// A removal is running.
     busy: bool,
-    /// Another removal was asked for meanwhile.
+    /// Whether another removal was requested while one was running.
     rerun: bool,
-    /// Removed volumes, until the cluster knows of it.
+    /// Removed volumes, retained until the cluster acknowledges the removal.
     removed: watch::Sender<BTreeSet<VolumeId>>,
 }
 
@@ -29,7 +29,7 @@ impl ReleasedVolumes {
 
 impl<P: Driver> Reconciler<P> {
     pub(super) fn release_volumes(&mut self, ids: BTreeSet<VolumeId>) {
-        // The cluster knows that a volume is removed once it is no longer in the order.
+        // The leader acknowledges a removal by dropping the volume from its list.
         self.released_volumes.removed.send_modify(|removed| removed.retain(|id| ids.contains(id)));
         self.released_volumes.ordered = ids;
         self.remove_volumes();
@@ -54,7 +54,7 @@ impl<P: Driver> Reconciler<P> {
         let (performer, events) = (Arc::clone(&self.driver), self.sender.clone());
         self.runners.spawn(async move {
             let gone = performer.remove_volumes(ready).await;
-            // Fails only when the agent ends; the next session sends the order again.
+            // Fails only when the agent is exiting; the next session resends the list.
             let _ = events.send(Event::VolumesRemoved(gone)).await;
         });
     }
@@ -102,12 +102,11 @@ mod tests {
         agent.assign(vec![with_volume("a", true, "kept"), with_volume("b", true, "used")]).await;
         agent.handle.release_volumes(ids(&["old", "used", "stuck"])).await;
         removed(&agent, &["old"]).await;
-        // Without its task in the assignments a volume can be removed; `kept` is never touched.
+        // A volume can be removed once its task is unassigned; `kept` is never touched.
         agent.assign(vec![with_volume("a", true, "kept")]).await;
         removed(&agent, &["old", "used"]).await;
         agent.assign(vec![]).await;
-        // The order comes again, as with a new session: a failed removal is repeated, a finished
-        // one not.
+        // The list is resent, as in a new session. Only the failed removal is retried.
         agent.handle.release_volumes(ids(&["used", "stuck"])).await;
         removed(&agent, &["used"]).await;
         agent.settle().await;

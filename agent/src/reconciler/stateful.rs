@@ -1,15 +1,15 @@
 //! Rules for tasks with persistent volumes, which run without a lease.
 //!
-//! Such a task can run only on this node. The agent alone can therefore guarantee that two tasks
-//! never use one volume, which is what a lease guarantees across nodes.
+//! Such a task can run only on this node, so the agent can guarantee by itself that two tasks never
+//! use the same volume. A lease gives the same guarantee across nodes.
 
 use super::{Driver, Reconciler};
 use bramble_core::model::{Assignment, TaskId};
 use std::sync::Arc;
 
 impl<P: Driver> Reconciler<P> {
-    /// Waives the lease of irreplaceable tasks. A task that was started with a lease keeps it whatever
-    /// a leader of another version sends, because its executor enforces the deadline.
+    /// Waives the lease of irreplaceable tasks. A task started with a lease keeps it even if a
+    /// leader of another version says otherwise, because its executor enforces the deadline.
     pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
         for task in assignments {
             let held = self.task_table.assignments.get(&task.task_id).map(|held| &held.spec.alone);
@@ -43,7 +43,7 @@ impl<P: Driver> Reconciler<P> {
             && !put.iter().any(|new| new.spec.shares_volume_with(&task.spec))
     }
 
-    /// The assignments that the tasks in `put` succeed on their volumes.
+    /// Returns the assignments whose volumes are taken over by tasks in `put`.
     pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
         let superseded = |held: &&Arc<Assignment>| {
             put.iter()

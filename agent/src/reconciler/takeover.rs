@@ -1,5 +1,5 @@
-//! The first thing that the reconciler does: it adopts, reports or removes what an earlier agent
-//! process left, before it handles new events.
+//! Startup recovery. Before handling any events, the reconciler adopts, reports or removes the
+//! tasks left by a previous agent process.
 
 use super::adopt::{Recovery, recovery};
 use super::task_runner::{Origin, StopRequest, running_update};

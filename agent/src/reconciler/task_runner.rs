@@ -1,11 +1,11 @@
-//! Runs one task from its assignment to its end: fetch, create, start, watch, report.
+//! Runs one task from assignment to exit: fetch, create, start, monitor, report.
 //!
 //! ```text
-//! fetch (bounded) -> create + start (bounded) -> run, checks -> ended -> release -> told -> clean
+//! fetch (bounded) -> create + start (bounded) -> run, checks -> exit -> release -> report -> clean
 //! ```
 //!
-//! A runner does not decide whether its task should run: orders come from the reconciler, and
-//! everything that happens is reported to it.
+//! A runner does not decide whether its task should run. It receives stop requests from the
+//! reconciler and reports every event back to it.
 
 use super::concurrency::{ConcurrencyLimits, StartPermit};
 use super::driver::{Container, Driver};
@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Shortest time between two progress reports of a fetch; each report is a Raft entry.
+/// Minimum interval between fetch progress reports, since each report is a Raft entry.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A request to stop the task.
@@ -38,15 +38,15 @@ pub(super) struct StopRequest {
 /// The reconciler's channels to a runner.
 pub(super) struct TaskControls {
     pub orders: watch::Sender<Option<StopRequest>>,
-    /// The present assignment. For a running task only the size ever changes.
+    /// The current assignment. Only the size can change while a task is running.
     pub assigned: watch::Sender<Arc<Assignment>>,
 }
 
-/// The state in which a runner gets its task.
+/// The state of a task when its runner starts.
 pub(super) enum Origin<C> {
     Fresh,
     Created(C),
-    /// Running, with the version of the size that was reported last.
+    /// Running, with the app version of the last reported size.
     Running(C, InitialCheckState, Option<Time>),
 }
 
@@ -57,12 +57,12 @@ pub(super) struct TaskRunner<P: Driver> {
     pub assigned: watch::Receiver<Arc<Assignment>>,
     pub events: mpsc::Sender<Event>,
     pub gates: Arc<ConcurrencyLimits>,
-    /// Time until which the task may run, if it needs a lease.
+    /// The lease deadline, for tasks that need a lease.
     pub lease: watch::Receiver<u64>,
 }
 
 impl<P: Driver> TaskRunner<P> {
-    /// Runs the task until it has exited and its end is on disk.
+    /// Runs the task until it has exited and its terminal status is persisted.
     pub(super) async fn run_to_completion(self, origin: Origin<P::Container>) {
         let mut terminal = self.run_until_exit(origin).await;
         let id = self.id();
@@ -73,13 +73,13 @@ impl<P: Driver> TaskRunner<P> {
                 }
             }
         }
-        // Ports and addresses first: once the cluster knows of the end, it may give them to other
-        // tasks.
+        // Release ports and addresses first, because the cluster may reassign them as soon as it
+        // learns of the exit.
         self.driver.release(id).await;
         let (durable, told) = oneshot::channel();
         self.send_event(TaskEvent::Ended { terminal, durable }).await;
-        // The exit record is removed only when the ledger has the end. An error means that the
-        // agent is ending: the next process finds the record.
+        // Remove the exit record only once the ledger holds the terminal status. An error means
+        // that the agent is exiting, and the next process will find the record.
         if told.await.is_ok() {
             for id in task_ids(&self.assignment) {
                 self.driver.clean(id).await;
@@ -91,7 +91,8 @@ impl<P: Driver> TaskRunner<P> {
     async fn run_until_exit(&self, origin: Origin<P::Container>) -> TerminalStatus {
         match origin {
             Origin::Running(container, resumed, sized) => {
-                // The container may not have got its latest size, although that is in the ledger.
+                // The latest size may be in the ledger without having been applied to the
+                // container.
                 self.run(container, resumed, sized, true).await
             }
             Origin::Created(container) => {
@@ -117,7 +118,7 @@ impl<P: Driver> TaskRunner<P> {
             if told.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 *told = Some(Instant::now());
                 let task_id = self.id().clone();
-                // Dropped if the reconciler's queue is full: the next progress report is newer
+                // Drop the report if the reconciler's queue is full; the next report supersedes it
                 // anyway.
                 let _ = self.events.try_send(Event::Task(task_id, TaskEvent::Progress(text)));
             }
@@ -138,8 +139,7 @@ impl<P: Driver> TaskRunner<P> {
         }
     }
 
-    /// Waits until the task may start, which is at once unless it needs a lease; false if it has to
-    /// stop instead.
+    /// Waits for a valid lease if the task needs one. Returns false if a stop is requested first.
     async fn may_begin(&self) -> bool {
         if !self.assignment.spec.alone.needs_lease() {
             return true;
@@ -151,12 +151,12 @@ impl<P: Driver> TaskRunner<P> {
         tokio::select! {
             biased;
             () = self.stop_requested() => false,
-            // Fails only if the reconciler has exited, which owns the sender.
+            // Fails only if the reconciler, which owns the sender, has exited.
             held = lease.wait_for(holds) => held.is_ok(),
         }
     }
 
-    /// Let a container run, under the lease where it needs one.
+    /// Starts a container, granting it the lease first if it needs one.
     async fn start_container(&self, container: &P::Container) -> Result<(), TerminalStatus> {
         if self.assignment.spec.alone.needs_lease() {
             let until_ms = *self.lease.borrow();
@@ -222,8 +222,8 @@ impl<P: Driver> TaskRunner<P> {
         self.run(container, resumed, Some(version), false).await
     }
 
-    /// Watches a running container until its end. `sized` is the version of the size that was
-    /// reported last; `resize` sets the size again in any case.
+    /// Monitors a running container until it exits. `sized` is the app version of the last reported
+    /// size. `resize` forces the size to be reapplied.
     async fn run(
         &self,
         container: P::Container,
@@ -271,8 +271,8 @@ impl<P: Driver> TaskRunner<P> {
         terminal_status(&ending, &in_force.spec, reason.as_ref().map(StopReason::text))
     }
 
-    /// Gives a running container its assigned size, and reports the result for a version not
-    /// reported yet. Returns whether the container has that size.
+    /// Applies the assigned size to a running container, and reports the result once per app
+    /// version. Returns whether the size was applied.
     async fn resize(
         &self,
         container: &P::Container,
@@ -310,23 +310,24 @@ impl<P: Driver> TaskRunner<P> {
     async fn stop_requested(&self) {
         let mut orders = self.orders.clone();
         if orders.wait_for(Option::is_some).await.is_err() {
-            // Without a reconciler no order comes; this future is about to be dropped.
+            // The reconciler is gone, so no stop request will arrive. This future is about to be
+            // dropped.
             std::future::pending::<()>().await;
         }
     }
 
     async fn send_event(&self, news: TaskEvent) {
-        // Fails only when the reconciler has exited; then the report is not needed.
+        // Fails only if the reconciler has exited, in which case the event is not needed.
         let _ = self.events.send(Event::Task(self.id().clone(), news)).await;
     }
 }
 
-/// Returns whether a task, or a container of it, has an image.
+/// Returns whether a task or any of its pod containers has an image.
 fn has_image(spec: &TaskSpec) -> bool {
     spec.image.is_some() || spec.pod.iter().any(|task| task.spec.image.is_some())
 }
 
-/// The report of a task that runs, or continues to run.
+/// Returns the status update for a newly started or adopted task.
 pub(super) fn running_update(ip: Option<String>, size: Option<SizeReport>) -> StatusUpdate {
     let running_since_ms = Some(crate::clock::uptime_ms());
     StatusUpdate { ip, running_since_ms, size, ..StatusUpdate::default() }

@@ -11,7 +11,7 @@ use bramble_protocol::message::StatusKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Longest message of a report, in bytes: registries and kernels can send long texts.
+/// Maximum length of a report's message in bytes. Registry and kernel errors can be long.
 const MESSAGE_BYTES_MAX: usize = 2048;
 
 /// A status update that has no sequence number yet.
@@ -37,7 +37,7 @@ pub(super) struct Report {
     pub changes: Vec<Change>,
 }
 
-/// Resources that assignments take, for offers.
+/// Resources allocated to assignments, used to compute offers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allocated {
     pub generation: u64,
@@ -79,8 +79,8 @@ impl TaskTable {
         &self.boot_id
     }
 
-    /// Resources that the assignments take. A task that has exited counts until the cluster removes
-    /// its assignment, because the master counts the same way.
+    /// Returns the allocated resources. An exited task counts until the cluster removes its
+    /// assignment, to match the master's accounting.
     pub(super) fn held(&self) -> Allocated {
         let taken = self
             .assignments
@@ -93,7 +93,7 @@ impl TaskTable {
         Allocated { generation: self.generation, taken, ports, leased, devices }
     }
 
-    /// The ledger changes for a new assignment set; to be written before `take`.
+    /// Returns the ledger changes for a new assignment set. They must be written before `apply`.
     pub(super) fn changes_of(
         &self,
         generation: u64,
@@ -109,7 +109,7 @@ impl TaskTable {
         changes
     }
 
-    /// Uses a new assignment set that is on disk.
+    /// Applies a new assignment set that has been persisted.
     pub(super) fn apply(&mut self, generation: u64, put: Vec<Arc<Assignment>>, remove: &[TaskId]) {
         self.generation = generation;
         for assignment in put {
@@ -120,7 +120,8 @@ impl TaskTable {
         }
     }
 
-    /// Numbers the next reports of a task after `sequence`, and returns whether the task was known.
+    /// Ensures that a task's next report is numbered after `sequence`. Returns whether the task was
+    /// known.
     pub(super) fn continue_after(&mut self, id: &TaskId, sequence: u32) -> bool {
         let known = self.facts.contains_key(id);
         let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
@@ -146,7 +147,8 @@ impl TaskTable {
         }
     }
 
-    /// Numbers a report. `None` if the task's end was already reported: no report may follow that.
+    /// Creates the task's next numbered report. Returns `None` after a terminal status, which no
+    /// report may follow.
     pub(super) fn report(
         &mut self,
         id: &TaskId,
@@ -200,7 +202,7 @@ impl TaskTable {
         Some(Report { status, superseded, changes })
     }
 
-    /// Returns whether the end of a task still waits for a master's acknowledgement.
+    /// Returns whether a task's terminal status is still unacknowledged.
     pub(super) fn has_unacknowledged_exit(&self, id: &TaskId) -> bool {
         let of_task = self.unacknowledged.get(id);
         of_task.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
@@ -218,7 +220,7 @@ impl TaskTable {
         facts.probes = None;
         facts.containers.clear();
         facts.restarts = facts.restarts.saturating_add(1);
-        // All remaining reports of its earlier run.
+        // Drop all unacknowledged reports from the previous run.
         let old = self.unacknowledged.remove(id).unwrap_or_default();
         let key = |(sequence, _)| StatusKey { task_id: id.clone(), sequence };
         let old: Vec<StatusKey> = old.into_iter().map(key).collect();
@@ -228,7 +230,7 @@ impl TaskTable {
         Some(report)
     }
 
-    /// Whether containers of a pod, or the pod's health, differ from the last report.
+    /// Returns whether a pod's container states or health differ from the last report.
     pub(super) fn pod_status_changed(
         &self,
         id: &TaskId,
@@ -242,19 +244,20 @@ impl TaskTable {
         })
     }
 
-    /// The ids under which a task has files on this node: for a pod, those of its containers too.
+    /// Returns the IDs under which a task has files on this node, including those of pod
+    /// containers.
     pub(super) fn artifact_ids(&self, id: &TaskId) -> Vec<TaskId> {
         let assignment = self.assignments.get(id);
         assignment.map_or(vec![id.clone()], |task| pod::task_ids(task).cloned().collect())
     }
 
-    /// The ids of all assigned tasks, with the containers of pods.
+    /// Returns the IDs of all assigned tasks, including pod containers.
     pub(super) fn assigned_ids(&self) -> BTreeSet<TaskId> {
         self.assignments.values().flat_map(|task| pod::task_ids(task)).cloned().collect()
     }
 
-    /// Drops reports that a newer one replaces, so that their number stays small while masters are
-    /// absent for long. "Running" is kept beside the end: the cluster shows users both.
+    /// Drops superseded reports, so that the backlog stays small during a long master outage. A
+    /// `Running` report is retained alongside the terminal status, because the cluster shows both.
     fn supersede(&mut self, status: &TaskStatus) -> Vec<StatusKey> {
         let of_task = self.unacknowledged.entry(status.task_id.clone()).or_default();
         let needless = |old: TaskState| old != TaskState::Running || !status.state.is_terminal();
@@ -266,7 +269,8 @@ impl TaskTable {
         gone.into_iter().map(key).collect()
     }
 
-    /// Drops reports that the master has committed; returns those that were still kept.
+    /// Drops reports that the master has committed. Returns the keys of those that were still
+    /// pending.
     pub(super) fn acknowledge(&mut self, keys: Vec<StatusKey>) -> Vec<StatusKey> {
         let held = |key: &StatusKey| {
             let of_task = self.unacknowledged.get_mut(&key.task_id)?;
@@ -290,7 +294,7 @@ impl TaskTable {
         vec![Change::PutFacts(id.clone(), facts.clone())]
     }
 
-    /// Drops everything known of a task; returns its reports, which are not needed anymore.
+    /// Drops all state for a task. Returns the keys of its obsolete reports and the ledger changes.
     pub(super) fn forget(&mut self, id: &TaskId) -> (Vec<StatusKey>, Vec<Change>) {
         self.facts.remove(id);
         let keys: Vec<StatusKey> = self
@@ -306,7 +310,7 @@ impl TaskTable {
     }
 }
 
-/// The message for a task that its agent has started again by itself.
+/// Returns the status message for a task that the agent has restarted locally.
 fn restart_message(facts: &TaskRecord) -> String {
     match facts.restarts {
         0 => String::new(),

@@ -5,11 +5,11 @@ use super::driver::ContainerExit;
 use super::pod::pod_terminal_status;
 use bramble_core::model::{BYTES_PER_MIB, ContainerStatus, EXITED_WITH, TaskSpec, TaskState};
 
-/// An exit code above this number stands for a signal.
+/// An exit code above this value means that the process was killed by a signal.
 const SIGNAL_BASE: i32 = 128;
 const SIGNAL_MAX: i32 = 64;
 
-/// Message for tasks that must not run twice, once their lease has run out.
+/// Message for a task that was stopped because its lease expired.
 pub const LEASE_EXPIRED: &str = "stopped: the lease expired because no master was reachable";
 
 /// How a task exited, or why it could not start, as reported to users.
@@ -18,7 +18,7 @@ pub struct TerminalStatus {
     pub state: TaskState,
     pub message: String,
     pub exit_code: Option<i32>,
-    /// For a pod that was started: how each container ended.
+    /// For a pod that was started, the final status of each container.
     pub containers: Vec<ContainerStatus>,
     /// The last lines that a failed task wrote to its standard error.
     pub last_output: String,
@@ -78,14 +78,14 @@ pub fn terminal_status(
     }
     let (state, message) = match exit.code {
         0 => (TaskState::Finished, exit_text(0)),
-        // If only a child was killed for memory and its parent succeeded, the task has not failed.
+        // An OOM kill of a child is not a failure if the main process still exits with 0.
         _ if exit.oom => (TaskState::Failed, oom_text(spec.mem_limit_bytes)),
         code => (TaskState::Failed, exit_text(code)),
     };
     TerminalStatus::new(state, message, Some(exit.code))
 }
 
-/// The end of a task whose executor is gone within the same boot.
+/// Returns the status of a task whose executor disappeared without a reboot.
 pub fn executor_died(stop_reason: Option<&str>) -> TerminalStatus {
     match stop_reason {
         Some(reason) => TerminalStatus::killed(reason),
@@ -93,7 +93,7 @@ pub fn executor_died(stop_reason: Option<&str>) -> TerminalStatus {
     }
 }
 
-/// The end of a task that ran when the host went down.
+/// Returns the status of a task that was running when the host went down.
 pub fn host_rebooted() -> TerminalStatus {
     TerminalStatus::killed("the node rebooted")
 }
@@ -119,7 +119,7 @@ fn exit_text(code: i32) -> String {
     }
 }
 
-/// The names of strsignal(3) for the signals that end processes in practice.
+/// Returns the strsignal(3) name of a signal that commonly terminates processes.
 fn signal_name(signal: i32) -> Option<&'static str> {
     Some(match signal {
         1 => "Hangup",

@@ -1,5 +1,4 @@
-//! Watches a running task of one or several containers: its checks, and the ends of a pod's
-//! containers.
+//! Monitors a running task: its checks and, for a pod, the exits of its containers.
 
 use super::TaskEvent;
 use super::driver::{Container, Driver};
@@ -38,7 +37,7 @@ impl TaskMonitor {
         }
     }
 
-    /// Stops probing: a task that is being stopped fails its checks, which is not reported.
+    /// Stops probing, so that check failures of a stopping task are not reported.
     pub(super) fn end(&mut self) {
         match self {
             TaskMonitor::App(checks) => checks.end(),
@@ -46,8 +45,7 @@ impl TaskMonitor {
         }
     }
 
-    /// Waits for the next event; forever if there is nothing to watch. The future may be dropped
-    /// and called again.
+    /// Waits for the next event. Never resolves if there is nothing to monitor. Cancel-safe.
     pub(super) async fn next(&mut self) -> TaskEvent {
         match self {
             TaskMonitor::App(checks) => match checks.next().await {

@@ -1,6 +1,6 @@
-//! The cgroup hierarchies of this node and one task's directories in them. Owns reading counters,
-//! killing and removing; `limits` and libcontainer set limits. Must never touch a directory outside
-//! the task's own path.
+//! The node's cgroup hierarchies and a task's directories in them. Reads counters, kills processes
+//! and removes cgroups; `limits` and libcontainer set the limits. Must never touch a directory
+//! outside the task's own path.
 
 use std::fs;
 use std::io;
@@ -13,13 +13,13 @@ use thiserror::Error;
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Period of CPU quotas in microseconds.
 pub const CPU_PERIOD_US: u64 = 100_000;
-/// Longest pause between two checks of killed processes.
+/// Maximum poll interval while waiting for killed processes to exit.
 const KILL_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Maximum checks (about ten seconds) before emptying a cgroup fails.
 const KILL_ROUNDS_MAX: u32 = 200;
 /// Maximum rmdir attempts. The kernel returns EBUSY while it removes the last process.
 const REMOVE_TRIES_MAX: u32 = 200;
-/// Interval between tries of rmdir.
+/// Delay between rmdir attempts.
 const REMOVE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Error)]
@@ -143,8 +143,8 @@ impl Hierarchies {
     }
 
     /// Returns whether limits are set in the unified hierarchy. As in libcontainer, this depends on
-    /// what is mounted at [`CGROUP_ROOT`]: a v1 hierarchy elsewhere (VPN programs mount `net_cls`)
-    /// does not make a v2 machine a hybrid one.
+    /// what is mounted at [`CGROUP_ROOT`]. A v1 hierarchy mounted elsewhere (VPN clients mount
+    /// `net_cls`) does not make a v2 host hybrid.
     pub fn is_unified(&self) -> bool {
         self.v1.is_empty() || self.unified.as_deref() == Some(Path::new(CGROUP_ROOT))
     }
@@ -173,13 +173,13 @@ impl Hierarchies {
             .map(|m| m.mount.as_path())
     }
 
-    /// One task's cgroup, named by its absolute path below each hierarchy.
+    /// Returns a task's cgroup, given its absolute path within each hierarchy.
     pub fn task(&self, path: &str) -> TaskCgroup<'_> {
         TaskCgroup { hierarchies: self, path: path.trim_matches('/').to_string() }
     }
 }
 
-/// The directories of one task.
+/// A task's cgroup directories across all hierarchies.
 pub struct TaskCgroup<'a> {
     hierarchies: &'a Hierarchies,
     path: String,
@@ -196,7 +196,7 @@ impl TaskCgroup<'_> {
         self.hierarchies.is_unified()
     }
 
-    /// Path of a controller's file in either version, whether or not the file exists.
+    /// Returns the path of a controller's v1 or v2 file, whether or not the file exists.
     pub(super) fn controller_file(&self, controller: &str, v1: &str, v2: &str) -> Option<PathBuf> {
         if self.hierarchies.is_unified() {
             return Some(self.hierarchies.unified.as_ref()?.join(&self.path).join(v2));
@@ -204,12 +204,13 @@ impl TaskCgroup<'_> {
         Some(self.hierarchies.v1_mount(controller)?.join(&self.path).join(v1))
     }
 
-    /// Creates the task's directory on a unified machine. libcontainer would do it too, but would
-    /// first enable every controller on each level above, which is the work of
-    /// [`Hierarchies::delegate`]; it leaves those levels alone if the directory exists.
+    /// Creates the task's cgroup on a cgroup v2 host. libcontainer would also create it, but would
+    /// first enable every controller on each ancestor, which is the job of
+    /// [`Hierarchies::delegate`]. It leaves the ancestors unchanged if the directory already
+    /// exists.
     ///
     /// # Errors
-    /// The kernel refuses the directory.
+    /// The directory cannot be created.
     pub fn make(&self) -> Result<(), CgroupError> {
         let (true, Some(unified)) = (self.hierarchies.is_unified(), &self.hierarchies.unified)
         else {
@@ -219,15 +220,15 @@ impl TaskCgroup<'_> {
         if let Some(parent) = Path::new(&self.path).parent()
             && !unified.join(parent).is_dir()
         {
-            // Another program may have removed the empty parent; a new one has no controllers
-            // enabled.
+            // Another process may have removed the empty parent, and a new cgroup has no
+            // controllers enabled.
             self.hierarchies.clone().delegate(&parent.to_string_lossy())?;
         }
         fs::create_dir_all(&path).map_err(|source| CgroupError::Create { path, source })
     }
 
-    /// Every process in the task's cgroups and below, from all hierarchies: if a creation was
-    /// interrupted, a process may be in only some of them.
+    /// Returns every process in the task's cgroups and their descendants. Checks all hierarchies,
+    /// because an interrupted creation can leave a process in only some of them.
     pub fn processes(&self) -> Vec<i32> {
         let mut pids = Vec::new();
         for dir in self.dirs() {
@@ -241,7 +242,7 @@ impl TaskCgroup<'_> {
     /// Kills all processes in the cgroup and waits until they have exited.
     ///
     /// # Errors
-    /// Processes that do not end (uninterruptible sleep).
+    /// Some processes do not exit (uninterruptible sleep).
     pub fn kill_all(&self) -> Result<(), CgroupError> {
         let mut pause = Duration::from_micros(500);
         for _ in 0..KILL_ROUNDS_MAX {
@@ -285,7 +286,7 @@ impl TaskCgroup<'_> {
     /// Sets the CPU limit in microseconds per [`CPU_PERIOD_US`]; `None` removes it.
     ///
     /// # Errors
-    /// The kernel refuses the value. A machine without the controller is not an error.
+    /// The kernel rejects the value. A missing controller is not an error.
     pub fn set_cpu_quota(&self, quota_us: Option<u64>) -> Result<(), CgroupError> {
         if !self.hierarchies.has("cpu") {
             return Ok(());
@@ -301,7 +302,7 @@ impl TaskCgroup<'_> {
         };
         for (name, value) in writes {
             let file = self.controller_file("cpu", name, name);
-            // If a level above has not enabled the controller, the file does not exist.
+            // The file does not exist unless the parent cgroup has enabled the controller.
             if let Some(path) = file.filter(|file| !unified || file.exists()) {
                 fs::write(&path, value).map_err(|source| CgroupError::Write {
                     path,
@@ -313,24 +314,24 @@ impl TaskCgroup<'_> {
         Ok(())
     }
 
-    /// Forbids swap in a unified hierarchy, where libcontainer allows it. Kernels without swap
-    /// accounting do not have the file; then there is nothing to forbid.
+    /// Disables swap on cgroup v2, where libcontainer allows it. Does nothing on kernels without
+    /// swap accounting, which lack the file.
     pub fn forbid_swap(&self) {
         if let (true, Some(unified)) = (self.hierarchies.is_unified(), &self.hierarchies.unified) {
             let _absent = fs::write(unified.join(&self.path).join("memory.swap.max"), "0");
         }
     }
 
-    /// The present memory limit in bytes, as the kernel has it.
+    /// Returns the current memory limit in bytes, as reported by the kernel.
     pub fn memory_limit(&self) -> Option<u64> {
         let file = self.controller_file("memory", "memory.limit_in_bytes", "memory.max")?;
         fs::read_to_string(file).ok()?.trim().parse().ok()
     }
 
-    /// Removes the task's directories, deepest first. Missing ones are fine.
+    /// Removes the task's cgroup directories, deepest first. Ignores missing directories.
     ///
     /// # Errors
-    /// A directory that stays busy.
+    /// A directory stays busy.
     pub fn remove(&self) -> Result<(), CgroupError> {
         // An empty path would name the root of every hierarchy.
         if self.path.is_empty() {
@@ -339,14 +340,14 @@ impl TaskCgroup<'_> {
         self.dirs().iter().try_for_each(|dir| remove_tree(dir))
     }
 
-    /// Removes only the directories themselves, if they are empty: for an agent's parent, which may
-    /// hold cgroups of others.
+    /// Removes the directories non-recursively, and only if they are empty. Used for the agent's
+    /// parent cgroup, which may contain cgroups that belong to others.
     pub fn remove_where_empty(&self) {
         if self.path.is_empty() {
             return;
         }
         for dir in self.dirs() {
-            // The kernel refuses while the directory has a process or another cgroup.
+            // rmdir fails while the cgroup contains a process or a child cgroup.
             let _in_use = fs::remove_dir(dir);
         }
     }

@@ -1,5 +1,5 @@
-//! Creates an OCI runtime configuration for a launch. Pure: the result depends only on launch and
-//! host, and nothing on the host is changed.
+//! Builds the OCI runtime config for a launch. The result depends only on the launch and the host,
+//! and building it has no side effects.
 
 use super::devices;
 use super::files::OVERLAY_ROOT;
@@ -22,7 +22,7 @@ pub const PIDS_MAX: i64 = 2048;
 const UMASK: u32 = 0o022;
 /// The subcommand that bind-mounts the host's `/dev` on a given directory.
 pub const DEVICES_SUBCOMMAND: &str = "bind-dev";
-/// Environment variable with the path of the first device; the names of the others have numbers.
+/// Prefix of the numbered environment variables that hold each device's path.
 const DEVICE_VARIABLE: &str = "BRAMBLE_DEVICE_";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -67,26 +67,25 @@ pub enum ConfigError {
     Malformed(#[source] serde_json::Error),
 }
 
-/// The configuration for a launch, and what the executor needs besides.
+/// The OCI config for a launch, plus the other settings that the executor needs.
 #[derive(Clone, Debug)]
 pub struct Configured {
     pub spec: Spec,
-    /// Still a name: the container's own files give the number.
+    /// The unresolved user, which the executor looks up in the container's own account files.
     pub user: Option<String>,
     pub groups: Vec<String>,
     pub stop_signal: Option<i32>,
-    /// The capabilities that decide which seccomp profile is used; `None`: no profile.
+    /// The capabilities that select the seccomp profile, or `None` for an unconfined container.
     pub confined_with: Option<Vec<&'static str>>,
-    /// Host directories to fill with the image's content at a path.
+    /// Host directories to populate from the image, each with its path in the image.
     pub seeds: Vec<(PathBuf, String)>,
     pub parameters: Parameters,
 }
 
-/// Creates the configuration of a task whose run directory is `task_dir` and whose cgroup path is
-/// `cgroup`.
+/// Builds the config for a task with run directory `task_dir` and cgroup path `cgroup`.
 ///
 /// # Errors
-/// The app asks for something that is unknown or not allowed on this node.
+/// The app requests something that is unknown or not allowed on this node.
 pub fn oci_config(
     launch: &Launch,
     host: &Host,
@@ -122,7 +121,7 @@ pub fn oci_config(
     let config = json!({
         "ociVersion": "1.0.2",
         "hostname": hostname,
-        // The executor replaces this by the path of the mounted root.
+        // The executor replaces this with the path of the mounted rootfs.
         "root": { "path": "/", "readonly": launch.image.is_none() || parameters.read_only },
         "annotations": annotations(launch, &parameters),
         "process": {
@@ -150,7 +149,8 @@ pub fn oci_config(
     });
     let mut config = config;
     if host_devices {
-        // libcontainer sets up `/dev` after its mounts, and would do so in the host's own `/dev`.
+        // Bind the host's `/dev` in a hook. libcontainer populates `/dev` after the regular mounts,
+        // so it would otherwise modify the host's `/dev`.
         let target = task_dir.join(OVERLAY_ROOT).join("dev");
         config["hooks"] = json!({ "createContainer": [{
             "path": "/proc/self/exe",
@@ -189,7 +189,8 @@ fn command(launch: &Launch, parameters: &Parameters) -> Result<Vec<String>, Conf
     Ok(args)
 }
 
-/// Later ones replace earlier ones: the image, `--env` parameters, the app, then the sandbox.
+/// Builds the environment. In increasing precedence: the image, `--env` parameters, the app, the
+/// sandbox.
 fn environment(
     launch: &Launch,
     parameters: &Parameters,
@@ -229,11 +230,11 @@ fn working_dir(launch: &Launch, parameters: &Parameters) -> String {
         _ => "/",
     };
     let dir = parameters.workdir.as_deref().or(image).unwrap_or(default);
-    // Old images have relative directories; as in Docker they begin at the root.
+    // Old images use relative directories, which resolve against the root as in Docker.
     if dir.starts_with('/') { dir.to_string() } else { format!("/{dir}") }
 }
 
-/// Names of real-time signals count from the first or the last one.
+/// The first and last real-time signals, from which `RTMIN+n` and `RTMAX-n` are counted.
 const RT_MIN: i32 = 34;
 const RT_MAX: i32 = 64;
 
@@ -338,8 +339,8 @@ fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
     Value::Object(all)
 }
 
-/// Limits that hold from the first instruction. Without the CPU quota, which would slow the start:
-/// the executor sets it afterwards.
+/// Returns the limits that apply from the first instruction. Omits the CPU quota, which would slow
+/// down startup; the executor sets it afterwards.
 fn resources(
     launch: &Launch,
     host: &Host,
@@ -358,7 +359,7 @@ fn resources(
     if let (true, Some(bytes)) = (host.hierarchies.has("memory"), task.mem_limit_bytes) {
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX);
         all["memory"] = json!({ "limit": limit });
-        // The limit for memory and swap together; by default the same as for memory alone.
+        // The combined memory and swap limit, which defaults to the memory limit.
         let both = match parameters.memory_swap {
             Some(-1) => -1,
             Some(both) => both.max(limit),

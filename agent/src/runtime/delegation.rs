@@ -1,6 +1,6 @@
-//! Enables controllers for the agent's own part of a unified hierarchy. Owns the
-//! `cgroup.subtree_control` files from the mount to the agent's parent; must only ever add to them,
-//! because others (systemd) share all but the last.
+//! Enables controllers for the agent's subtree of the unified hierarchy. Writes the
+//! `cgroup.subtree_control` files from the mount point down to the agent's parent cgroup. Must only
+//! ever add controllers, because all but the last file are shared with others, such as systemd.
 
 use super::cgroup::{CgroupError, Hierarchies};
 use std::fs;
@@ -9,13 +9,14 @@ use std::path::{Component, Path};
 
 impl Hierarchies {
     /// Enables every controller for the children of `parent` (an absolute cgroup path, created if
-    /// missing), and from then on uses only those for which that worked. A level that has processes
-    /// of its own cannot enable them (cgroup v2's "no internal processes", for example inside a
-    /// container); every limit below would then fail instead of being left out. Does nothing if
-    /// limits are set through v1.
+    /// missing), and from then on uses only the controllers that could be enabled. A cgroup with
+    /// its own processes cannot enable controllers (cgroup v2's "no internal processes" rule, hit
+    /// for example inside a container), and setting their limits would then fail instead of being
+    /// skipped. Does nothing on cgroup v1.
     ///
     /// # Errors
-    /// A directory of `parent` cannot be created: then no container can be created either.
+    /// A directory in `parent` cannot be created, in which case no container could be created
+    /// either.
     pub fn delegate(&mut self, parent: &str) -> Result<(), CgroupError> {
         let (true, Some(unified)) = (self.is_unified(), &self.unified) else { return Ok(()) };
         let mut dir = unified.clone();
@@ -42,7 +43,8 @@ fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
     let file = dir.join("cgroup.subtree_control");
     let missing: &[String] = if is_occupied(dir) { &[] } else { wanted };
     for controller in missing {
-        // One by one: the kernel refuses a write of several if it refuses one of them.
+        // Enable them individually, because the kernel rejects a combined write if any controller
+        // fails.
         if let Err(error) = fs::write(&file, format!("+{controller}")) {
             tracing::debug!(controller, dir = %dir.display(), %error, "failed to delegate cgroup controller");
         }
@@ -52,9 +54,9 @@ fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
     wanted.iter().filter(|c| has(c)).cloned().collect()
 }
 
-/// Returns whether a level has processes of its own; not for the root, which may have them. For
-/// such a level the kernel would refuse `memory`, but accept `cpu` and `pids` and make it a
-/// threaded domain, into whose children no process can be put anymore.
+/// Returns whether a non-root cgroup has its own processes; the root is allowed to. For such a
+/// cgroup the kernel would reject `memory`, but accept `cpu` and `pids` and turn it into a threaded
+/// domain, whose children can no longer accept processes.
 fn is_occupied(dir: &Path) -> bool {
     // The root cgroup has no `cgroup.type` file.
     dir.join("cgroup.type").exists()

@@ -68,7 +68,7 @@ impl Rule {
         let letters = rule.access().as_deref().unwrap_or("rwm");
         let bits = [('m', MKNOD), ('r', READ), ('w', WRITE)].into_iter();
         let access = bits.filter(|(letter, _)| letters.contains(*letter)).map(|(_, bit)| bit).sum();
-        // No device has a number that is out of range.
+        // An out-of-range number is mapped to a value that matches no device.
         let number = |number: i64| i32::try_from(number).unwrap_or(i32::MAX);
         Self { kind, major: rule.major().map(number), minor: rule.minor().map(number), access }
     }
@@ -161,7 +161,7 @@ pub fn load(rules: &[LinuxDeviceCgroup]) -> io::Result<OwnedFd> {
 /// Attaches a filter to a cgroup. The kernel releases it with the cgroup.
 ///
 /// # Errors
-/// As [`load`], or the cgroup does not exist.
+/// [`load`] fails, or the cgroup does not exist.
 #[allow(unsafe_code)]
 fn attach(cgroup: &Path, rules: &[LinuxDeviceCgroup]) -> io::Result<()> {
     let (program, cgroup) = (load(rules)?, File::open(cgroup)?);
@@ -182,7 +182,8 @@ impl TaskCgroup<'_> {
         let dir = self.controller_file("devices", "", "");
         let Some(dir) = dir.filter(|_| self.is_unified() && !privileged) else { return Ok(()) };
         let Err(error) = attach(&dir, rules) else { return Ok(()) };
-        // Nested containers may not load programs. Only a task that asks for a restriction fails.
+        // Loading eBPF programs may be forbidden in a nested container. Fail only if the task
+        // explicitly restricts a device.
         if container.parameters.devices.iter().any(|device| !device.access.contains('w')) {
             return Err(CgroupError::DeviceFilter(error));
         }

@@ -9,21 +9,21 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-/// Mode of a device node that an app asked for.
+/// File mode of a device node that an app requested.
 const DEVICE_MODE: u32 = 0o666;
-/// Directories and files in `/dev` that every container has for itself.
+/// Entries in `/dev` that are private to each container.
 const OWN: [&str; 8] = ["pts", "shm", "mqueue", "fd", "console", "ptmx", "hugepages", "core"];
-/// Depth to which directories of devices are searched; `/dev/bus/usb/001/004` has four levels.
+/// Maximum search depth for device directories. `/dev/bus/usb/001/004` has four levels.
 const DEPTH_MAX: usize = 5;
 
-/// A device of this node and its place in a container.
+/// A host device and its path in a container.
 struct DeviceMapping {
     path: String,
     kind: &'static str,
     major: u32,
     minor: u32,
     mode: u32,
-    /// Its owner, the same as on the host.
+    /// The owner, copied from the host.
     uid: u32,
     gid: u32,
     access: String,
@@ -41,10 +41,10 @@ impl DeviceMapping {
     }
 }
 
-/// The device nodes to create, and the rules for opening them.
+/// Returns the device nodes to create and the cgroup rules for opening them.
 ///
 /// # Errors
-/// A device that a docker parameter names does not exist, or this node gives tasks no devices.
+/// A device named by a Docker parameter does not exist, or this node does not allow host devices.
 pub fn of(
     launch: &Launch,
     parameters: &Parameters,
@@ -70,7 +70,7 @@ pub fn of(
     Ok((placed.iter().map(DeviceMapping::node).collect(), rules))
 }
 
-/// A device that the cluster gave to this task. Every user in the container may use it.
+/// Maps a device that the cluster assigned to this task. Every user in the container may use it.
 fn claimed(device: &LaunchDevice) -> Vec<DeviceMapping> {
     let placed = device.placed().map(|(path, node)| DeviceMapping {
         path,
@@ -85,7 +85,7 @@ fn claimed(device: &LaunchDevice) -> Vec<DeviceMapping> {
     placed.collect()
 }
 
-/// The devices of a `device` parameter: one node, or all nodes of a directory.
+/// Maps a `device` parameter, which names either a device node or a directory of them.
 fn named(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigError> {
     let HostDevice { host_path, container_path, access } = device;
     let host = fs::canonicalize(host_path)
@@ -97,7 +97,7 @@ fn named(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigError> {
     placed.map(|placed| vec![placed]).ok_or(ConfigError::DeviceAbsent { path: host_path.clone() })
 }
 
-/// Every device in a directory, except those that containers have for themselves.
+/// Maps every device under a directory, except those that are private to each container.
 fn below(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
     let mut found = Vec::new();
     let mut left: Vec<(PathBuf, String, usize)> = vec![(directory.into(), inside.into(), 1)];
@@ -108,7 +108,7 @@ fn below(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
                 continue;
             }
             let path = format!("{inside}/{name}");
-            // Links are left out, as in Docker: their targets have their own entries.
+            // Symlinks are skipped, as in Docker, since their targets have their own entries.
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() && depth < DEPTH_MAX => {
                     left.push((entry.path(), path, depth + 1));
@@ -121,7 +121,7 @@ fn below(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
     found
 }
 
-/// The device at a path; `None` if there is none.
+/// Maps the device at a path, or returns `None` if the path is not a device.
 fn node(host: &Path, path: String, access: &str) -> Option<DeviceMapping> {
     let seen = fs::symlink_metadata(host).ok()?;
     let kind = match seen.file_type() {

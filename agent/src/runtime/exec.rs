@@ -1,5 +1,5 @@
-//! One more command in a running container, as the agent handles it: a child process with pipes or
-//! a terminal. Owns the command's directory and the master end of its terminal.
+//! The agent's side of running a command in a container: a child process with pipes or a terminal.
+//! Owns the exec directory and the terminal's master end.
 
 use super::{Runtime, RuntimeError, make_private};
 use bramble_protocol::codec;
@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
-/// Maximum number of bytes of the error message of a failed command that are read.
+/// Maximum bytes read from a failed command's error message.
 const MESSAGE_BYTES_MAX: u64 = 4096;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -32,7 +32,7 @@ static NEXT: AtomicU64 = AtomicU64::new(0);
 pub struct ExecRequest {
     pub command: Vec<String>,
     pub tty: bool,
-    /// Size of the terminal in characters; ignored without one.
+    /// Terminal size in characters. Ignored unless `tty` is set.
     pub rows: u16,
     pub columns: u16,
 }
@@ -54,12 +54,12 @@ pub struct ExecSession {
 }
 
 impl ExecSession {
-    /// Takes the streams; a second call gets none.
+    /// Takes the streams. Returns `None` on later calls.
     pub fn take_streams(&mut self) -> Option<ExecStreams> {
         self.streams.take()
     }
 
-    /// Sets the size of the terminal; without a terminal nothing happens.
+    /// Resizes the terminal. Does nothing if the command has no terminal.
     ///
     /// # Errors
     /// The terminal is closed.
@@ -70,17 +70,17 @@ impl ExecSession {
         }
     }
 
-    /// The error message of a command on a terminal that could not be run; without a terminal the
-    /// message goes to the command's standard error.
+    /// Returns the error message if a command with a terminal could not be run. Without a terminal,
+    /// the message goes to the command's stderr instead.
     pub fn error_output(&self) -> Option<String> {
         self.terminal.as_ref()?;
         Some(read_error_output(&self.dir.path.join(LOG_FILE))).filter(|words| !words.is_empty())
     }
 
-    /// Waits for the command's end; returns its exit code, or 128 + signal.
+    /// Waits for the command to exit. Returns its exit code, or 128 + the signal number.
     ///
     /// # Errors
-    /// The child cannot be waited for.
+    /// Waiting for the child process fails.
     pub async fn wait(&mut self) -> Result<i32, RuntimeError> {
         let status = self.child.wait().await.map_err(RuntimeError::Receive)?;
         use std::os::unix::process::ExitStatusExt;
@@ -89,10 +89,10 @@ impl ExecSession {
 }
 
 impl Runtime {
-    /// Runs a command in a running container, under its user, limits and filter.
+    /// Runs a command in a running container, with the container's user, limits and seccomp filter.
     ///
     /// # Errors
-    /// The task does not run, or the command cannot be started.
+    /// The task is not running, or the command cannot be started.
     pub async fn exec(
         &self,
         task_id: &str,
@@ -141,7 +141,8 @@ impl Runtime {
         dir: ExecDir,
         request: &ExecRequest,
     ) -> Result<ExecSession, RuntimeError> {
-        // Through a descriptor: the full path may be longer than a socket address allows.
+        // Bind through a directory descriptor, because the full path may be too long for a socket
+        // address.
         let handle = File::open(&dir.path).map_err(RuntimeError::Terminal)?;
         let short = format!("/proc/self/fd/{}/{CONSOLE_FILE}", handle.as_raw_fd());
         let listener = UnixListener::bind(short).map_err(RuntimeError::Terminal)?;
@@ -205,7 +206,7 @@ async fn receive_descriptor(sender: &UnixStream) -> io::Result<Option<OwnedFd>> 
     }
 }
 
-/// The directory of one command; removed on drop.
+/// The directory of one exec session, removed on drop.
 #[derive(Debug)]
 struct ExecDir {
     path: PathBuf,
@@ -213,7 +214,7 @@ struct ExecDir {
 
 impl ExecDir {
     fn make(task_dir: &Path, request: &ExecRequest) -> Result<Self, RuntimeError> {
-        // With the pid: a restarted agent begins again with number zero.
+        // Include the pid, because the counter restarts at zero when the agent restarts.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{number}", std::process::id());
         let dir = Self { path: task_dir.join("exec").join(name) };
@@ -278,8 +279,7 @@ impl AsyncRead for Terminal {
                     buf.advance(count);
                     return Poll::Ready(Ok(()));
                 }
-                // The last process has closed the other end: that is the end of the file, not an
-                // error.
+                // EIO means that the last process closed the other end, so treat it as EOF.
                 Ok(Err(e)) if e.raw_os_error() == Some(libc::EIO) => return Poll::Ready(Ok(())),
                 Ok(Err(e)) => return Poll::Ready(Err(e)),
                 Err(_would_block) => {}
@@ -311,10 +311,10 @@ impl AsyncWrite for Terminal {
     }
 }
 
-/// Reads a stream to its end, for callers that only want the text.
+/// Reads a stream to EOF, for callers that need only the complete output.
 ///
 /// # Errors
-/// The stream fails.
+/// Reading fails.
 pub async fn read_all(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).await?;

@@ -1,5 +1,6 @@
-//! The small files in a task's run directory that its container uses: `/etc/hosts` and others, and
-//! the root of a command task. Owns their text; must never copy a host file that contains a secret.
+//! Generates the small files that a container uses from its task's run directory: `/etc/hosts` and
+//! related files, and the root of a command task. Must never copy a host file that contains a
+//! secret.
 
 use super::launch::Launch;
 use super::mounts;
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 pub const COMMAND_ROOT: &str = "rootfs";
 /// Mount point of an image's overlay, in the task's run directory.
 pub const OVERLAY_ROOT: &str = "rootfs";
-/// Host files of which a command task gets copies; larger ones are mounted (`view.rs`).
+/// Host files that are copied into a command task's `/etc`. Larger files are mounted (`mounts.rs`).
 const ETC_COPIED: [&str; 8] = [
     "passwd",
     "group",
@@ -37,8 +38,8 @@ const COPY_BYTES_MAX: u64 = 128 * 1024;
 /// The run directory cannot be written.
 pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::Result<()> {
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
-    // If a container may write to these files, they are on disk with its layer: the run directory
-    // is in memory.
+    // Files that the container can write go on disk next to its upper layer, because the run
+    // directory is in memory.
     let place = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAMES.iter().zip(texts) {
@@ -53,8 +54,8 @@ pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::
 
 fn write_readable(path: &Path, text: &str) -> io::Result<()> {
     fs::write(path, text)?;
-    // Independent of this process's umask: all users of the container must be able to read the
-    // file.
+    // Set the mode regardless of the umask, because every user in the container must be able to
+    // read the file.
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }
 
@@ -62,7 +63,7 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     let own = || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
     let mut text = match mounts::own_network(launch) {
         true => own(),
-        // On the host's network the container uses the host's names.
+        // With host networking, the container uses the host's `/etc/hosts`.
         false => fs::read_to_string("/etc/hosts").unwrap_or_else(|_| own()),
     };
     if !text.ends_with('\n') {
@@ -70,7 +71,7 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     }
     let _infallible = writeln!(text, "127.0.1.1\t{hostname}");
     for (name, address) in &parameters.hosts {
-        // On an own network, this address is known only once the container is connected.
+        // On the bridge, the gateway address is not known until the container is attached.
         let here = address == HOST_GATEWAY && !mounts::own_network(launch);
         let address = if here { "127.0.0.1" } else { address };
         let _infallible = writeln!(text, "{address}\t{name}");
@@ -105,7 +106,7 @@ pub fn make_command_root(dir: &Path, work_dir: &Path) -> io::Result<PathBuf> {
         }
     }
     for name in NAMES {
-        // Linked, so that later updates reach the task.
+        // Use hard links, so that later updates reach the task.
         fs::hard_link(dir.join(name), etc.join(name))?;
     }
     let tmp = work_dir.join("tmp");

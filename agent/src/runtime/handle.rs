@@ -1,5 +1,5 @@
-//! The agent's connection to one executor, which it reads until the task has ended. Owns noticing
-//! that an executor died; must never report an end that differs from the exit record.
+//! The agent's connection to one executor, which is read until the task exits. Detects a dead
+//! executor, and must never report an exit that differs from the exit record.
 
 use super::RuntimeError;
 use super::process;
@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, watch};
 
 /// Time to wait for an executor to exit after its connection closes, before reconnecting.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between checks whether an executor that has not answered yet still lives.
+/// Interval between liveness checks of an executor that has not responded yet.
 const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after the grace period for an executor to acknowledge a stop. A suspended executor
 /// (SIGSTOP, a debugger) never would.
@@ -34,12 +34,12 @@ const STATE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExecutorExit {
     Exited(ExitRecord),
-    /// The executor died, and its container with it; [`super::Runtime::clean`] has to remove what
-    /// is left.
+    /// The executor died, taking its container with it. [`super::Runtime::clean`] must remove the
+    /// leftovers.
     ExecutorDied,
 }
 
-/// The state of a task that has not ended.
+/// The state of a task that has not exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     Created,
@@ -61,17 +61,17 @@ pub struct TaskHandle {
     writer: Arc<Mutex<OwnedWriteHalf>>,
     state: watch::Receiver<ExecutorState>,
     dir: PathBuf,
-    /// Read from the task's specification at the first use.
+    /// Whether the task needs a lease, read from its spec on first use.
     leased: OnceLock<bool>,
 }
 
 impl TaskHandle {
-    /// The container's first process; its namespaces are those of the container.
+    /// Returns the container's init process, which holds the container's namespaces.
     pub fn init(&self) -> ProcessKey {
         self.init
     }
 
-    /// The last state that the executor sent; `None` once the task has exited.
+    /// Returns the last state reported by the executor, or `None` once the task has exited.
     pub fn phase(&self) -> Option<Phase> {
         match &*self.state.borrow() {
             ExecutorState::Alive(phase) => Some(*phase),
@@ -79,10 +79,10 @@ impl TaskHandle {
         }
     }
 
-    /// Starts the container's program; returns when it runs. A second call does nothing.
+    /// Starts the container's command and returns once it is running. Idempotent.
     ///
     /// # Errors
-    /// The task ended instead; [`TaskHandle::wait`] gives the reason.
+    /// The task exited without starting. [`TaskHandle::wait`] returns the reason.
     pub async fn start(&self) -> Result<(), RuntimeError> {
         self.send(&ToExecutor::Start).await?;
         let mut seen = self.state.clone();
@@ -90,7 +90,7 @@ impl TaskHandle {
         match settled.as_deref() {
             Ok(ExecutorState::Alive(_)) => Ok(()),
             Ok(ExecutorState::Ended(ExecutorExit::Exited(record))) => match &record.failure {
-                // The program ran and has exited already: it was started.
+                // The command did start, but has already exited.
                 None => Ok(()),
                 Some(reason) => Err(RuntimeError::NotStarted(reason.clone())),
             },
@@ -98,11 +98,11 @@ impl TaskHandle {
         }
     }
 
-    /// Lets a task that needs a lease run until this time of CLOCK_BOOTTIME. Executors without a
-    /// lease get no message.
+    /// Extends the task's lease to `until_ms` (CLOCK_BOOTTIME). Does nothing if the task needs no
+    /// lease.
     ///
     /// # Errors
-    /// The executor cannot be written to.
+    /// Writing to the executor fails.
     pub async fn renew(&self, until_ms: u64) -> Result<(), RuntimeError> {
         let leased = self.leased.get_or_init(|| {
             read_file(&self.dir.join(SPEC_FILE)).is_some_and(|spec: ExecutorSpec| spec.leased)
@@ -110,11 +110,11 @@ impl TaskHandle {
         if *leased { self.send(&ToExecutor::Lease { until_ms }).await } else { Ok(()) }
     }
 
-    /// Asks the task to end within `grace_ms`; a shorter grace period replaces a longer one. Does
-    /// nothing for a task that has exited.
+    /// Requests that the task stop within `grace_ms`. A shorter grace period replaces a longer one.
+    /// Does nothing if the task has exited.
     ///
     /// # Errors
-    /// The executor cannot be written to although it lives.
+    /// Writing to the executor fails while it is still alive.
     pub async fn stop(&self, grace_ms: u64) -> Result<(), RuntimeError> {
         self.kill_unless_acknowledged(
             Duration::from_millis(grace_ms).saturating_add(STOP_ACK_TIMEOUT),
@@ -123,8 +123,8 @@ impl TaskHandle {
         if sent.is_err() && self.state.has_changed().is_err() { Ok(()) } else { sent }
     }
 
-    /// Kills an executor that does not confirm within `limit` that it stops its container; the
-    /// container ends with it.
+    /// Kills the executor, and with it the container, unless it acknowledges the stop within
+    /// `limit`.
     fn kill_unless_acknowledged(&self, limit: Duration) {
         let (mut seen, executor) = (self.state.clone(), self.executor);
         let answered = async move {
@@ -148,8 +148,8 @@ impl TaskHandle {
         let mut seen = self.state.clone();
         match seen.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
             Ok(ExecutorState::Ended(ended)) => ended.clone(),
-            // The task that reads the connection was dropped with its runtime: no more reports can
-            // come.
+            // The connection's reader task was dropped with its runtime, so no more updates can
+            // arrive.
             _ => ExecutorExit::ExecutorDied,
         }
     }
@@ -160,23 +160,23 @@ impl TaskHandle {
     }
 }
 
-/// The first message of an executor.
+/// The first message from an executor.
 pub(super) enum Greeting {
     Alive(TaskHandle),
     Ended(ExitRecord),
     Failed(String),
 }
 
-/// Connects to the executor of the task in `dir` and reads its messages.
+/// Connects to the executor of the task in `dir` and starts reading its messages.
 ///
 /// # Errors
-/// The executor has exited, or sends something invalid. Its exit record may say more.
+/// The executor has exited or sent an invalid message. Its exit record may have details.
 pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     let (mut reader, writer) = open(dir).await.map_err(RuntimeError::Connect)?;
-    // The connection alone does not show whether the executor lives: if it was killed while
-    // creating a container, its children keep its listening socket open, which then accepts
-    // connections but never answers.
+    // A successful connection does not prove that the executor is alive. If it was killed while
+    // creating a container, its children keep the listening socket open, which accepts connections
+    // but never responds.
     let first = tokio::select! {
         biased;
         first = receive(&mut reader) => first?,
@@ -196,7 +196,7 @@ pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
     Ok(Greeting::Alive(TaskHandle { init, executor: key, writer, state: seen, dir, leased }))
 }
 
-/// Resolves when the process has exited; without a key, never.
+/// Resolves when the process has exited. Never resolves if `key` is `None`.
 async fn wait_for_exit(key: Option<ProcessKey>) {
     let Some(key) = key else { return std::future::pending().await };
     while process::is_alive(key) {
@@ -205,7 +205,8 @@ async fn wait_for_exit(key: Option<ProcessKey>) {
 }
 
 async fn open(dir: &Path) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
-    // Through a descriptor: the full path may be longer than a socket address allows.
+    // Connect through a directory descriptor, because the full path may be too long for a socket
+    // address.
     let handle = File::open(dir)?;
     let short = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd())).join(SOCKET_FILE);
     Ok(UnixStream::connect(short).await?.into_split())
@@ -262,10 +263,11 @@ enum Closed {
     Reconnected(OwnedReadHalf, OwnedWriteHalf),
 }
 
-/// Finds out why a connection closed: the task ended, the executor died, or it dropped a slow peer.
+/// Determines why a connection closed: the task exited, the executor died, or the executor dropped
+/// a slow peer.
 async fn after_close(dir: &Path) -> Closed {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
-    // A process that is ending closes its sockets a moment before it is gone.
+    // An exiting process closes its sockets shortly before it disappears.
     let gone = match key {
         Some(key) => tokio::task::spawn_blocking(move || process::wait_for_exit(key, EXIT_TIMEOUT))
             .await
@@ -297,7 +299,7 @@ mod tests {
     use super::*;
     use std::os::unix::net::UnixListener;
 
-    /// Maximum wait for something that must happen; after it the test fails.
+    /// Timeout after which the test fails.
     const LIMIT: Duration = Duration::from_secs(30);
 
     #[tokio::test]
@@ -307,7 +309,7 @@ mod tests {
         let key = process::key_of(executor.id() as i32).expect("runs");
         let bytes = codec::to_bytes(&key).expect("encodes");
         std::fs::write(dir.path().join(PID_FILE), bytes).expect("writes");
-        // Held open as by an orphaned child of the executor.
+        // Keep the socket open, as an orphaned child of the executor would.
         let _held = UnixListener::bind(dir.path().join(SOCKET_FILE)).expect("binds");
         let waiting = tokio::spawn({
             let dir = dir.path().to_path_buf();

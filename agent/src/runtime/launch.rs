@@ -12,22 +12,22 @@ use std::path::PathBuf;
 #[derive(Clone, Debug)]
 pub struct Launch {
     pub assignment: Assignment,
-    /// The unpacked image; `None` for a command task, which uses the host's programs.
+    /// The unpacked image, or `None` for a command task, which uses the host's binaries.
     pub image: Option<LaunchImage>,
     /// The task's sandbox on the host; the directory exists.
     pub sandbox: PathBuf,
-    /// A directory on the data disk for what the task writes outside its sandbox.
+    /// A directory on the data disk for files that the task writes outside its sandbox.
     pub work_dir: PathBuf,
     /// Host directory of each persistent volume, by the container path that the app sets.
     pub volumes: BTreeMap<String, PathBuf>,
     pub hostname: String,
-    /// The task's secrets, which are written to no disk.
+    /// The task's secrets, which are never written to disk.
     pub secrets: ExecutorSecrets,
-    /// The task's devices, in the order in which its app asks for them.
+    /// The task's devices, in the order that its app requests them.
     pub devices: Vec<LaunchDevice>,
-    /// Whether the node lets apps mount its directories.
+    /// Whether the node allows apps to mount host directories.
     pub allow_host_volumes: bool,
-    /// Whether the node lets apps be privileged.
+    /// Whether the node allows privileged containers.
     pub allow_privileged: bool,
     pub pod: PodContext,
 }
@@ -35,13 +35,13 @@ pub struct Launch {
 /// Resources that a container shares with the rest of its pod. Empty for an app.
 #[derive(Clone, Debug, Default)]
 pub struct PodContext {
-    /// First process of the container whose network this one joins; `None` = a network of its own,
-    /// if the task has one.
+    /// Init process of the container whose network namespace to join. If `None`, a bridge task gets
+    /// a new namespace.
     pub network_of: Option<ProcessKey>,
     pub shared: Vec<SharedDirectory>,
 }
 
-/// A directory of the pod, and its place in one container.
+/// A shared pod directory and its mount point in one container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedDirectory {
     pub host_path: PathBuf,
@@ -49,17 +49,17 @@ pub struct SharedDirectory {
     pub mode: VolumeMode,
 }
 
-/// A device of this node for one task.
+/// A host device assigned to a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaunchDevice {
-    /// The device's nodes, the one that most programs need first.
+    /// The device nodes, with the most commonly needed first.
     pub nodes: Vec<DeviceNode>,
-    /// Path of the first node in the container; `None`: the same as on the host.
+    /// Container path of the first device node. Defaults to its host path.
     pub path: Option<String>,
 }
 
 impl LaunchDevice {
-    /// Each node with its path in the container.
+    /// Returns each device node with its path in the container.
     pub fn placed(&self) -> impl Iterator<Item = (String, &DeviceNode)> {
         self.nodes.iter().enumerate().map(|(at, node)| {
             let given = self.path.clone().filter(|_| at == 0);
@@ -81,9 +81,9 @@ pub struct LaunchImage {
     pub working_dir: Option<String>,
     /// Name (`SIGQUIT`) or number.
     pub stop_signal: Option<String>,
-    /// Paths with data, which become volumes.
+    /// Paths that the image declares as volumes.
     pub volumes: Vec<String>,
-    /// Owners and modes of directories, which the layers alone do not show.
+    /// Directory owners and modes, which the overlaid layers do not preserve by themselves.
     pub owners: Vec<DirectoryOwner>,
 }
 
@@ -91,11 +91,11 @@ pub struct LaunchImage {
 #[derive(Clone, Debug, Default)]
 pub struct Host {
     pub hierarchies: Hierarchies,
-    /// Whether v1 counts swap (`memory.memsw.limit_in_bytes` exists).
+    /// Whether cgroup v1 swap accounting is enabled (`memory.memsw.limit_in_bytes` exists).
     pub swap_accounting_v1: bool,
     /// Host paths that a command task sees read-only, in mount order.
     pub visible: Vec<PathBuf>,
-    /// Capabilities that this agent may pass on, one per bit.
+    /// The agent's capability bounding set, as a bitmask.
     pub capability_bound: u64,
     /// The AppArmor profile for unprivileged containers, if the host uses AppArmor.
     pub apparmor_profile: Option<&'static str>,

@@ -1,5 +1,5 @@
-//! Computes limits from a task's size, and sets them in a running container. Owns the order of
-//! writes that the kernel accepts; libcontainer sets the first limits of a container.
+//! Computes cgroup limits from a task's size and applies them to a running container, in an order
+//! that the kernel accepts. libcontainer sets the initial limits.
 
 use super::cgroup::{CPU_PERIOD_US, CgroupError, TaskCgroup};
 use super::config::ConfigError;
@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The kernel's limit of open files per process, which also holds for root.
+/// The kernel's per-process limit on open files, which also applies to root.
 const OPEN_FILES_MAX: &str = "/proc/sys/fs/nr_open";
 /// v1 weight of one whole CPU.
 const SHARES_PER_CPU: u64 = 1024;
@@ -21,18 +21,18 @@ const WEIGHT_MAX: u64 = 10_000;
 /// The smallest quota that the kernel accepts, in microseconds.
 const QUOTA_US_MIN: u64 = 1000;
 
-/// v1 weight for this many thousandths of a CPU.
+/// Converts millicores to cgroup v1 CPU shares.
 pub(super) fn shares(cpus_milli: u64) -> u64 {
     (cpus_milli.saturating_mul(SHARES_PER_CPU) / 1000).clamp(SHARES_MIN, SHARES_MAX)
 }
 
-/// Microseconds of CPU per [`CPU_PERIOD_US`] for a limit.
+/// Converts a limit in millicores to microseconds of CPU per [`CPU_PERIOD_US`].
 pub(super) fn quota_us(limit_milli: u64) -> u64 {
     (limit_milli.saturating_mul(CPU_PERIOD_US) / 1000).max(QUOTA_US_MIN)
 }
 
-/// v2 weight for a v1 weight, computed as in libcontainer since runc 1.3.2: smallest, default and
-/// largest weight of v1 become those of v2.
+/// Converts v1 shares to a v2 weight, as libcontainer does since runc 1.3.2. The minimum, default
+/// and maximum of v1 map to those of v2.
 fn weight(shares: u64) -> u64 {
     if shares <= SHARES_MIN {
         return 1;
@@ -43,11 +43,11 @@ fn weight(shares: u64) -> u64 {
 }
 
 impl TaskCgroup<'_> {
-    /// Sets the limits for a task of this size. Memory is first, because the kernel may refuse it;
-    /// then nothing is changed. Missing controllers are skipped, as when the container was started.
+    /// Applies the limits from `spec`. Memory goes first, so that nothing changes if the kernel
+    /// rejects it. Missing controllers are skipped, as they are at container start.
     ///
     /// # Errors
-    /// The task uses more memory than the new limit, or the kernel refuses a value.
+    /// The task uses more memory than the new limit, or the kernel rejects a value.
     pub fn resize(&self, spec: &TaskSpec) -> Result<(), CgroupError> {
         self.set_memory(spec.mem_limit_bytes)?;
         let shares = shares(spec.resources.cpus_milli);
@@ -73,15 +73,15 @@ impl TaskCgroup<'_> {
         }
     }
 
-    /// The file of a controller, if this task has it.
+    /// Returns the path of a controller's file, if it exists in this cgroup.
     fn present(&self, controller: &str, v1: &str, v2: &str) -> Option<PathBuf> {
         self.controller_file(controller, v1, v2).filter(|path| path.is_file())
     }
 }
 
-/// In v1 the limit of memory may never exceed that of memory and swap together, so the order of
-/// writes depends on the direction. The kernel frees what memory it can, and refuses a limit below
-/// what is then still in use.
+/// In v1 the memory limit may never exceed the combined memory and swap limit, so the write order
+/// depends on whether the limit grows or shrinks. The kernel reclaims what it can, and rejects a
+/// limit below the remaining usage.
 fn set_memory_v1(
     path: &Path,
     swap: Option<&Path>,
@@ -96,7 +96,7 @@ fn set_memory_v1(
     }
     memory()?;
     both().inspect_err(|_| {
-        // The earlier value cannot be refused: it is larger.
+        // Restoring the previous value cannot fail, because it is larger.
         let _kept = fs::write(path, before.to_string());
     })
 }
@@ -113,8 +113,8 @@ fn put_memory(path: &Path, value: &str, limit: Option<u64>) -> Result<(), Cgroup
     }
 }
 
-/// With v2 the kernel would kill processes that exceed a new limit. `memory.high` makes it free
-/// memory without killing, so that the rest can be compared with the limit first.
+/// On v2, lowering the limit below the usage would trigger the OOM killer. `memory.high` reclaims
+/// memory without killing, so the remaining usage can be checked against the limit first.
 fn shrink_unified(path: &Path, limit: u64) -> Result<(), CgroupError> {
     let high = path.with_file_name("memory.high");
     put(high.clone(), limit.to_string())?;
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn weights_have_the_same_ends_and_middle_in_both_versions() {
-        // (thousandths of a CPU, v1, v2)
+        // (millicores, v1 shares, v2 weight)
         let cases = [(0, 2, 1), (1, 2, 1), (250, 256, 35), (1000, 1024, 100), (2000, 2048, 174)];
         for (milli, v1, v2) in cases {
             assert_eq!((shares(milli), weight(shares(milli))), (v1, v2), "{milli}");
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!((read(&memory), read(&both)), (Some("200".into()), Some("200".into())));
         set_memory_v1(&memory, None, 200, None).expect("without swap accounting");
         assert_eq!(read(&memory), Some("-1".into()));
-        // If the limit for both is refused, the limit for memory stays as it was.
+        // If the combined limit is rejected, the memory limit is rolled back.
         write(&memory, "200");
         let absent = dir.path().join("absent/both");
         set_memory_v1(&memory, Some(&absent), 200, Some(50)).expect_err("no such directory");

@@ -47,19 +47,19 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Containers created at the same time. With dozens at once on a small machine all would be slow
-/// and exceed [`start::CREATE_TIMEOUT_S`]; further ones wait, and their time counts from when they
-/// begin.
+/// Maximum concurrent container creations. Dozens at once on a small node would all be slow and
+/// exceed [`start::CREATE_TIMEOUT_S`]. Time spent queued does not count towards that timeout.
 const CREATIONS_MAX: usize = 8;
 /// Timeout in seconds for an executor to respond to a restarted agent.
 const ADOPT_TIMEOUT_S: u64 = 10;
-/// Maximum time a killed executor may take to end.
+/// Maximum wait for a killed executor to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest task id that is used as a directory name, in bytes; file names end at 255.
+/// Longest task ID that is used unchanged as a directory name, in bytes. File names are limited to
+/// 255.
 const NAME_BYTES_MAX: usize = 200;
-/// Bytes of a longer task id that the directory name keeps.
+/// Number of bytes of a longer task ID that are kept in the directory name.
 const NAME_PREFIX_BYTES: usize = 120;
-/// Between the kept part of a longer id and its hash; no task id contains this character.
+/// Separates the prefix of a long ID from its hash. Task IDs never contain this character.
 const NAME_HASH_MARK: char = '~';
 
 /// Directory in the run directory that has one directory for each task.
@@ -68,12 +68,12 @@ const TASKS_DIR: &str = "tasks";
 /// Node settings for the runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeConfig {
-    /// On tmpfs: state with pids in it must not survive a reboot.
+    /// Must be on tmpfs, because state that contains pids must not survive a reboot.
     pub run_dir: PathBuf,
     /// The binary that provides the `executor DIR` and `exec-in DIR` subcommands of
     /// [`crate::executor`].
     pub executable: PathBuf,
-    /// Absolute cgroup path below which every task gets its own.
+    /// Absolute path of the parent cgroup, under which each task gets its own cgroup.
     pub cgroup_parent: String,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
@@ -84,10 +84,10 @@ pub struct RuntimeConfig {
 /// The state in which a restarted agent finds a task.
 #[derive(Debug)]
 pub enum Adopted {
-    /// The container exists; [`TaskHandle::phase`] gives whether it was started.
+    /// The container exists. [`TaskHandle::phase`] says whether it has started.
     Live(TaskHandle),
     Ended(ExitRecord),
-    /// No executor and no exit record: killed, or never created.
+    /// There is no executor and no exit record: the executor was killed or never started.
     Dead,
 }
 
@@ -101,7 +101,7 @@ pub struct Runtime {
 struct Shared {
     config: RuntimeConfig,
     host: Host,
-    /// Set if the kernel is too old for the mounts of containers: its release.
+    /// The kernel release, if it is too old to support container mounts.
     old_kernel: Option<String>,
     tasks: PathBuf,
     creations: Semaphore,
@@ -116,7 +116,7 @@ impl Runtime {
         let tasks = config.run_dir.join(TASKS_DIR);
         make_private(&tasks)?;
         let host = Host::detect(&config.cgroup_parent)?;
-        // Compiled here, so that the start of a usual container does not have to.
+        // Precompile the default profile, so that typical container starts do not have to.
         seccomp::compiled(&config.run_dir, &[])?;
         if !host.hierarchies.has("memory") {
             let fix = match host.hierarchies.root_has_memory() {
@@ -141,7 +141,7 @@ impl Runtime {
         self.shared.host.hierarchies.has("memory")
     }
 
-    /// Creates a container whose init waits for the start. On failure nothing is left.
+    /// Creates a container without starting it. Leaves nothing behind on failure.
     ///
     /// # Errors
     /// The configuration is not allowed, or the container cannot be created.
@@ -180,16 +180,16 @@ impl Runtime {
         created
     }
 
-    /// Finds out what happened to a task while no agent ran.
+    /// Determines what happened to a task while the agent was not running.
     ///
     /// # Errors
-    /// The id cannot be a directory name.
+    /// The ID is not a valid directory name.
     pub async fn adopt(&self, task_id: &str) -> Result<Adopted, RuntimeError> {
         let dir = self.task_dir(task_id)?;
         let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
         let alive = || key.is_some_and(process::is_alive);
         let answer = timeout(Duration::from_secs(ADOPT_TIMEOUT_S), async {
-            // An executor that is just starting has no socket yet; try again until it has one.
+            // An executor that has just started may not have a socket yet, so retry.
             loop {
                 match handle::connect(&dir).await {
                     Ok(greeting) => break Some(greeting),
@@ -215,11 +215,11 @@ impl Runtime {
         }
     }
 
-    /// Sets the limits of a running container to those of `spec`, without affecting its processes.
-    /// Limits that are set already do not change.
+    /// Applies the limits from `spec` to a running container without disturbing its processes.
+    /// Unchanged limits are a no-op.
     ///
     /// # Errors
-    /// The task uses more memory than the new limit, or the kernel refuses a value.
+    /// The task uses more memory than the new limit, or the kernel rejects a value.
     pub async fn resize(&self, task_id: &str, spec: &TaskSpec) -> Result<(), RuntimeError> {
         let cgroup = self.cgroup_of(task_id)?;
         let (shared, spec) = (self.shared.clone(), spec.clone());
@@ -227,8 +227,8 @@ impl Runtime {
         run_blocking(move || Ok(shared.host.hierarchies.task(&cgroup).resize(&spec)?)).await
     }
 
-    /// Removes everything of a task except its sandbox: executor, processes, cgroups, overlay and
-    /// run directory. What does not exist is skipped.
+    /// Removes a task's executor, processes, cgroups, overlay and run directory, but not its
+    /// sandbox. Skips anything that does not exist.
     ///
     /// # Errors
     /// A process survives SIGKILL, or a directory cannot be removed.
@@ -238,7 +238,7 @@ impl Runtime {
         run_blocking(move || shared.clean(&dir)).await
     }
 
-    /// Ids of all tasks that have a run directory.
+    /// Returns the IDs of all tasks that have a run directory.
     ///
     /// # Errors
     /// The run directory cannot be read.
@@ -246,8 +246,7 @@ impl Runtime {
         tasks_in(&self.shared.config.run_dir)
     }
 
-    /// Directories of image layers that containers use, also containers that have exited but were
-    /// not removed yet.
+    /// Returns the image layer directories in use, including by exited containers not yet removed.
     pub fn layers_in_use(&self) -> BTreeSet<PathBuf> {
         let tasks = self.list().unwrap_or_default();
         let dirs = tasks.iter().filter_map(|task_id| self.task_dir(task_id).ok());
@@ -259,40 +258,40 @@ impl Runtime {
         layers.map(PathBuf::from).collect()
     }
 
-    /// Path of the file that the container has as `/etc/hosts`, for an address that is known only
-    /// once its network exists. Overwrite the file, never replace it: the mount refers to its
-    /// inode.
+    /// Returns the file mounted as the container's `/etc/hosts`, so that its address can be added
+    /// once its network exists. The file must be overwritten in place, because the mount refers to
+    /// its inode.
     ///
     /// # Errors
-    /// The id cannot be a directory name.
+    /// The ID is not a valid directory name.
     pub fn hosts_file(&self, task_id: &str) -> Result<PathBuf, RuntimeError> {
         Ok(self.task_dir(task_id)?.join("hosts"))
     }
 
-    /// A task's cgroup path below each hierarchy, for reading its usage.
+    /// Returns a task's cgroup path within each hierarchy, for reading its usage.
     ///
     /// # Errors
-    /// The id cannot be a directory name.
+    /// The ID is not a valid directory name.
     pub fn cgroup_of(&self, task_id: &str) -> Result<String, RuntimeError> {
         Ok(self.shared.cgroup_of(&self.task_dir(task_id)?))
     }
 
-    /// The host's cgroup hierarchies, as found when the runtime was opened.
+    /// Returns the host's cgroup hierarchies, as detected when the runtime was opened.
     pub fn hierarchies(&self) -> &cgroup::Hierarchies {
         &self.shared.host.hierarchies
     }
 
-    /// Removes the cgroup above those of the tasks, if it is empty. The next task creates it again.
+    /// Removes the tasks' parent cgroup if it is empty. The next task recreates it.
     pub fn remove_parent(&self) {
         let Shared { host, config, .. } = &*self.shared;
         host.hierarchies.task(&config.cgroup_parent).remove_where_empty();
         host.hierarchies.task(&executors_cgroup(&config.cgroup_parent)).remove_where_empty();
     }
 
-    /// The directory with the files of a task's executor.
+    /// Returns the directory that holds the files of a task's executor.
     ///
     /// # Errors
-    /// The id cannot be a directory name.
+    /// The ID is not a valid directory name.
     pub fn task_dir(&self, task_id: &str) -> Result<PathBuf, RuntimeError> {
         Ok(self.shared.tasks.join(dir_name(task_id)?))
     }
@@ -302,7 +301,7 @@ fn owner(directory: &DirectoryOwner) -> (String, u32, u32, u32) {
     (text(&directory.path), directory.mode, directory.uid, directory.gid)
 }
 
-/// The kernel's release, if it has no mount_setattr(2), which libcontainer needs.
+/// Returns the kernel release if it lacks mount_setattr(2), which libcontainer needs.
 fn old_kernel() -> Option<String> {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
     let release = release.trim().to_string();
@@ -338,12 +337,12 @@ impl Shared {
         if let Some(path) = mounts::absent_volume(&launch, &configured.parameters) {
             return Err(config::ConfigError::VolumeAbsent { path }.into());
         }
-        // A cgroup that was left over (after a crash, or frozen) would block the creation.
+        // A leftover cgroup (from a crash, or frozen) would block container creation.
         let task = self.host.hierarchies.task(&cgroup);
         task.kill_all()?;
         task.remove()?;
         make_private(dir)?;
-        // After the run directory: a restarted agent finds the cgroup by it.
+        // Create the cgroup after the run directory, which is how a restarted agent finds it.
         task.make()?;
         task.restrict_devices(&configured)?;
         files::write_names(&launch, &configured.parameters, dir)
@@ -401,7 +400,7 @@ impl Shared {
     }
 
     fn clean(&self, dir: &Path) -> Result<(), RuntimeError> {
-        // The executor first, or it would create again what is being removed.
+        // Kill the executor first, or it could recreate what is being removed.
         if let Some(key) = read_file::<ProcessKey>(&dir.join(PID_FILE)) {
             process::kill(key).map_err(|source| file_error(&dir.join(PID_FILE), source))?;
             if !process::wait_for_exit(key, KILL_TIMEOUT) {
@@ -434,7 +433,7 @@ fn remove_written(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
         for name in files::NAMES {
             let _not_there = fs::remove_file(parent.join(name));
         }
-        // Removed only if empty: another program may keep files there.
+        // Remove the parent only if it is empty, since another process may keep files there.
         let _not_empty = fs::remove_dir(parent);
     }
     Ok(())
@@ -485,7 +484,7 @@ where
     tokio::task::spawn_blocking(work).await.map_err(|_| RuntimeError::Cancelled)?
 }
 
-/// Name of a task's directory and cgroup.
+/// Returns the name of a task's directory and cgroup.
 fn dir_name(task_id: &str) -> Result<String, RuntimeError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-+:@".contains(c);
     if task_id.is_empty() || task_id.starts_with('.') || !task_id.chars().all(plain) {
@@ -498,7 +497,7 @@ fn dir_name(task_id: &str) -> Result<String, RuntimeError> {
     Ok(format!("{}{NAME_HASH_MARK}{hash}", &task_id[..NAME_PREFIX_BYTES]))
 }
 
-/// Ids of all tasks that have a directory below a run directory, also those of other nodes.
+/// Returns the IDs of all tasks in a run directory, even if they belong to another node.
 ///
 /// # Errors
 /// The directory cannot be read.

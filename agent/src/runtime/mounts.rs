@@ -15,8 +15,8 @@ use std::path::{Component, Path, PathBuf};
 pub const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Host directories whose programs a command task may run.
 const PROGRAM_DIRS: [&str; 2] = ["/bin", "/sbin"];
-/// Host files and directories below `/etc` that programs need and that hold no secret. The small
-/// ones, of which every task gets its own copy, are in `files.rs`.
+/// Host paths under `/etc` that programs need and that contain no secrets. Small files are copied
+/// for each task instead (see `files.rs`).
 const ETC_VISIBLE: [&str; 8] = [
     "/etc/ld.so.cache",
     "/etc/ssl/certs",
@@ -27,15 +27,16 @@ const ETC_VISIBLE: [&str; 8] = [
     "/etc/alternatives",
     "/etc/localtime",
 ];
-/// Size of `/dev/shm` unless an app asks for another, in bytes (Docker's).
+/// Default size of `/dev/shm` in bytes, the same as in Docker.
 const SHM_BYTES: u64 = 64 * 1024 * 1024;
 /// Size of a command task's `/run`, in bytes.
 const RUN_BYTES: u64 = 16 * 1024 * 1024;
-/// v1 controllers whose files a container may read, for runtimes that adapt their size to them.
+/// v1 controllers that a container may read, for language runtimes that size themselves from cgroup
+/// limits.
 const CGROUP_VIEW_V1: [&str; 5] = ["memory", "cpu", "cpuacct", "cpuset", "pids"];
 
-/// The host paths that a command task sees, in mount order. Symlinks (`/bin` on a merged-usr
-/// system) are left out: the task's root has the same symlinks.
+/// Returns the host paths visible to a command task, in mount order. Symlinks (`/bin` on a
+/// merged-usr system) are skipped, because the task's root replicates them.
 pub fn visible_on_host() -> Vec<PathBuf> {
     let mut visible: Vec<PathBuf> = host_roots()
         .into_iter()
@@ -45,7 +46,7 @@ pub fn visible_on_host() -> Vec<PathBuf> {
     visible
 }
 
-/// `/usr`, the program directories and every `/lib*` of the host, symlink or not.
+/// Returns the host's `/usr`, `/bin`, `/sbin` and every `/lib*`, including those that are symlinks.
 pub fn host_roots() -> Vec<PathBuf> {
     let mut roots = vec![PathBuf::from("/usr")];
     roots.extend(PROGRAM_DIRS.iter().map(PathBuf::from));
@@ -88,20 +89,20 @@ fn sandbox(launch: &Launch) -> Value {
     bind(&launch.sandbox, SANDBOX, &["rbind", "rw", "nosuid", "nodev"])
 }
 
-/// The mounts of a container, and what else has to be done for its file systems.
+/// A container's mounts, plus the other setup that its file systems need.
 #[derive(Default)]
 pub struct MountPlan {
     pub mounts: Vec<Value>,
-    /// Host directories to fill with the image's content at a path.
+    /// Host directories to populate from the image, each with its path in the image.
     pub seeds: Vec<(PathBuf, String)>,
     /// Whether the host's `/dev` replaces the container's own.
     pub host_devices: bool,
 }
 
-/// Mounts of an image task.
+/// Returns the mounts for an image task.
 ///
 /// # Errors
-/// A volume that this node does not allow or support.
+/// This node does not allow or support one of the volumes.
 pub fn of_image(
     launch: &Launch,
     host: &Host,
@@ -132,7 +133,7 @@ pub fn of_image(
     seeds.extend(own_seeds);
     let host_devices = given.iter().any(|mount| mount["destination"] == "/dev");
     given.retain(|mount| mount["destination"] != "/dev");
-    // A mount inside another one has to come after it.
+    // A nested mount must come after its parent.
     given.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
     mounts.extend(given);
     Ok(MountPlan { mounts, seeds, host_devices })
@@ -142,14 +143,15 @@ fn depth(path: &str) -> usize {
     Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).count()
 }
 
-/// As in Docker, persistent volumes of an image task begin with the image's files at that path.
+/// As in Docker, an image task's persistent volumes are populated with the image's files at that
+/// path.
 fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
     let volumes = launch.volumes.iter();
     volumes.map(|(inside, directory)| Ok((directory.clone(), destination(inside)?))).collect()
 }
 
-/// The volumes that the image itself declares. With a writable root they are part of it; otherwise
-/// they are directories that are removed with the task.
+/// Handles the volumes that the image declares. With a writable root they are simply part of the
+/// root; otherwise each gets a directory that is removed with the task.
 fn own_volumes(
     launch: &Launch,
     parameters: &Parameters,
@@ -169,11 +171,11 @@ fn own_volumes(
     (mounts, seeds)
 }
 
-/// Mounts of a command task: the host's programs read-only, everything else new and empty.
+/// Returns the mounts for a command task: the host's binaries read-only, and everything else empty.
 ///
 /// # Errors
-/// A volume that this node does not allow or support; a sandbox in a directory that the task can
-/// read.
+/// This node does not allow or support one of the volumes, or the data directory is under a path
+/// that command tasks can read.
 pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError> {
     for private in [&launch.sandbox, &launch.work_dir] {
         if let Some(root) = host_roots().iter().find(|root| private.starts_with(root)) {
@@ -183,13 +185,14 @@ pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError
     }
     let mut mounts = kernel_mounts(SHM_BYTES);
     for path in &host.visible {
-        // Recursive options: a writable disk mounted below /usr must not stay writable.
+        // Apply the options recursively, so that a writable disk mounted under /usr becomes
+        // read-only too.
         let options = ["rbind", "rro", "rnosuid", "rnodev"];
         mounts.push(bind(path, &path.to_string_lossy(), &options));
     }
     let run = format!("size={RUN_BYTES}");
     mounts.push(mount("/run", "tmpfs", "tmpfs", &["nosuid", "nodev", "mode=755", &run]));
-    // On disk, not in memory: temporary files must not count against the task's memory limit.
+    // Keep /tmp on disk, so that temporary files do not count against the task's memory limit.
     mounts.push(bind(&launch.work_dir.join("tmp"), "/tmp", &["rbind", "rw", "nosuid", "nodev"]));
     mounts.push(sandbox(launch));
     let mut given = volumes(launch, &Parameters::default())?;
@@ -198,8 +201,8 @@ pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError
     Ok(MountPlan { mounts, ..MountPlan::default() })
 }
 
-/// The container's own cgroup. libcontainer's `cgroup` mount is used only on v2: on v1 it scans
-/// mountinfo once per controller.
+/// Mounts the container's own cgroup. libcontainer's `cgroup` mount type is used only on v2,
+/// because on v1 it scans mountinfo once per controller.
 fn cgroup_view(host: &Host, cgroup: &str, rights: &str) -> Vec<Value> {
     let root = "/sys/fs/cgroup";
     let flags = ["nosuid", "noexec", "nodev", rights];
@@ -255,8 +258,9 @@ pub fn may_write_names(launch: &Launch, parameters: &Parameters) -> bool {
     launch.image.is_some() && !parameters.read_only
 }
 
-/// The task's own volume that a relative host path names, to mount it at a second path (as in
-/// Mesos). Only whole volumes: the task writes to them, and a link in one could lead anywhere.
+/// Resolves a relative host path to one of the task's own volumes, to mount it at a second path (as
+/// in Mesos). Subpaths are not allowed, because the task could plant a symlink there that points
+/// anywhere.
 fn own_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a PathBuf> {
     launch.volumes.get(host_path).filter(|_| !host_path.starts_with('/'))
 }
@@ -265,7 +269,7 @@ fn own_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a PathBuf> {
 pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
     while let Some(path) = absent_volume(launch, parameters) {
         if let Err(error) = std::fs::create_dir_all(&path) {
-            // The check for missing volumes then reports this one by name.
+            // `absent_volume` reports the missing directory by name later.
             tracing::warn!(path, %error, "failed to create volume directory");
             return;
         }
@@ -303,7 +307,7 @@ fn host_volume(
     Ok(bind(Path::new(host_path), &destination, &["rbind", rights]))
 }
 
-/// A mount of one of bramble's own volumes.
+/// Returns a bind mount for a volume that bramble manages.
 fn bind_volume(
     directory: &Path,
     container_path: &str,
@@ -315,7 +319,7 @@ fn bind_volume(
     Ok(bind(directory, &destination, &options))
 }
 
-/// Path in the container. As in Mesos, a relative one is in the sandbox.
+/// Returns the absolute container path. As in Mesos, a relative path is relative to the sandbox.
 fn destination(container_path: &str) -> Result<String, ConfigError> {
     let destination = match container_path.starts_with('/') {
         true => container_path.to_string(),
@@ -327,10 +331,10 @@ fn destination(container_path: &str) -> Result<String, ConfigError> {
     Ok(destination)
 }
 
-/// Secrets, with each file's path in the container.
+/// Returns the task's secrets, with each file's container path resolved.
 ///
 /// # Errors
-/// A file would replace the root.
+/// A file would be mounted over the root.
 pub fn secrets(launch: &Launch) -> Result<ExecutorSecrets, ConfigError> {
     let files = launch.secrets.files.iter();
     let files = files.map(|(path, content)| Ok((destination(path)?, content.clone())));
@@ -338,7 +342,7 @@ pub fn secrets(launch: &Launch) -> Result<ExecutorSecrets, ConfigError> {
     Ok(ExecutorSecrets { env: launch.secrets.env.clone(), files })
 }
 
-/// Paths below `/proc` and `/sys` that show data of the host or give access to it (Docker's lists).
+/// Returns the paths under `/proc` and `/sys` to mask because they expose the host (Docker's list).
 pub fn masked(privileged: bool) -> Vec<&'static str> {
     if privileged {
         return Vec::new();
@@ -359,7 +363,8 @@ pub fn masked(privileged: bool) -> Vec<&'static str> {
     ]
 }
 
-/// Paths below `/proc` through which the host can be changed (Docker's list).
+/// Returns the paths under `/proc` to make read-only because they can modify the host (Docker's
+/// list).
 pub fn read_only(privileged: bool) -> Vec<&'static str> {
     if privileged {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! Identifies processes by pid and start time. Owns reading `/proc/<pid>` and signalling through
-//! pidfds; must never signal a pid alone, which another process may have meanwhile.
+//! Identifies processes by pid and start time, reads `/proc/<pid>` and sends signals through
+//! pidfds. Must never signal a bare pid, which may have been reused.
 
 use bramble_protocol::executor::ProcessKey;
 use std::fs;
@@ -7,8 +7,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Fields of `/proc/<pid>/stat` after the command's closing parenthesis: the state is the first,
-/// the start time the twentieth (field 22 of proc(5)).
+/// Index of the start time (field 22 in proc(5)) among the fields of `/proc/<pid>/stat` that follow
+/// the command's closing parenthesis. The state is at index 0.
 const START_TICKS_AFTER_NAME: usize = 19;
 
 /// Reads a process's key; `None` when it does not exist or is a zombie.
@@ -17,13 +17,13 @@ pub fn key_of(pid: i32) -> Option<ProcessKey> {
     parse_stat(&stat).map(|start_ticks| ProcessKey { pid, start_ticks })
 }
 
-/// Returns whether exactly this process still runs (a zombie does not).
+/// Returns whether this exact process is still running. A zombie counts as exited.
 pub fn is_alive(key: ProcessKey) -> bool {
     key_of(key.pid) == Some(key)
 }
 
 fn parse_stat(stat: &str) -> Option<u64> {
-    // The name may contain spaces and parentheses, so the last parenthesis is its end.
+    // The name may contain spaces and parentheses, so split at the last parenthesis.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.clone().next()?;
@@ -33,13 +33,13 @@ fn parse_stat(stat: &str) -> Option<u64> {
     fields.nth(START_TICKS_AFTER_NAME)?.parse().ok()
 }
 
-/// How a process reacts to a signal that asks it to end.
+/// How a process handles a stop signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignalHandling {
     /// A handler is installed.
     Caught,
-    /// Blocked: read by `sigwait` or a signalfd, as small inits (tini, dumb-init) do, or blocked
-    /// for a moment, as shells do while they fork.
+    /// The signal is blocked, either to be read with `sigwait` or a signalfd (tini, dumb-init), or
+    /// only briefly (a shell that is forking).
     Blocked,
     /// Ignored, left at its default, or the process has exited.
     Unhandled,
@@ -66,7 +66,7 @@ fn status_handling(status: &str, signal: i32) -> SignalHandling {
     }
 }
 
-/// A descriptor for exactly this process; `None` when it has exited.
+/// Opens a pidfd for this exact process. Returns `None` if it has exited.
 pub fn open_pidfd(key: ProcessKey) -> Option<OwnedFd> {
     // SAFETY: pidfd_open takes two integers and returns a new descriptor or -1.
     #[allow(unsafe_code)]
@@ -77,14 +77,14 @@ pub fn open_pidfd(key: ProcessKey) -> Option<OwnedFd> {
     // SAFETY: the kernel just gave us this descriptor (close-on-exec), nobody else owns it.
     #[allow(unsafe_code)]
     let fd = unsafe { OwnedFd::from_raw_fd(fd as i32) };
-    // Checked after opening: from here on the descriptor cannot mean another process.
+    // Check after opening, since from then on the descriptor cannot refer to another process.
     is_alive(key).then_some(fd)
 }
 
-/// Sends SIGKILL to exactly this process; if it has exited already, that is fine.
+/// Sends SIGKILL to this exact process. Succeeds if it has already exited.
 ///
 /// # Errors
-/// The kernel's error, except "no such process".
+/// The system call fails with an error other than ESRCH.
 pub fn kill(key: ProcessKey) -> io::Result<()> {
     let Some(fd) = open_pidfd(key) else { return Ok(()) };
     // SAFETY: pidfd_send_signal reads no memory when its third argument is null.
@@ -105,7 +105,7 @@ pub fn kill(key: ProcessKey) -> io::Result<()> {
     }
 }
 
-/// Blocks until the process has exited; false when `limit` passed first.
+/// Blocks until the process exits. Returns false if `limit` elapses first.
 pub fn wait_for_exit(key: ProcessKey, limit: Duration) -> bool {
     let Some(fd) = open_pidfd(key) else { return true };
     let mut poll = [nix::poll::PollFd::new(fd.as_fd(), nix::poll::PollFlags::POLLIN)];
@@ -113,7 +113,7 @@ pub fn wait_for_exit(key: ProcessKey, limit: Duration) -> bool {
     loop {
         let left = end.saturating_duration_since(Instant::now()).as_millis();
         match nix::poll::poll(&mut poll, u16::try_from(left).unwrap_or(u16::MAX)) {
-            // Interrupted by a signal, perhaps SIGCHLD for the very process that is awaited.
+            // Interrupted by a signal, possibly SIGCHLD from the awaited process.
             Err(nix::Error::EINTR) => {}
             ended => return matches!(ended, Ok(n) if n > 0),
         }

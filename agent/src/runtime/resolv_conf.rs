@@ -64,7 +64,7 @@ impl ResolvConf {
         Self { bridged, servers, search, ..Self::default() }
     }
 
-    /// Writes the file into the run directory `dir`, or to the target of the link there.
+    /// Writes the file in the run directory `dir`, following a symlink if there is one.
     pub fn create(self, dir: &Path) -> io::Result<()> {
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         self.write(dir, &HostFiles::read())
@@ -109,7 +109,7 @@ fn update(dir: &Path, host: &HostFiles, gateway: Option<Ipv4Addr>) -> io::Result
 }
 
 impl Runtime {
-    /// Makes a bridged task use the node's DNS server, unless its app names its own.
+    /// Points a bridge task at the node's DNS server, unless its app specifies its own.
     ///
     /// # Errors
     /// The task's file cannot be written.
@@ -119,7 +119,7 @@ impl Runtime {
         update(&dir, &HostFiles::read(), Some(server)).map_err(|source| file_error(&dir, source))
     }
 
-    /// Updates the files of all tasks whenever the host's change. Runs until dropped.
+    /// Updates every task's file whenever the host's files change. Runs until dropped.
     pub async fn follow_resolv_conf(&self) {
         let mut known = None;
         loop {
@@ -144,15 +144,15 @@ impl Runtime {
     }
 }
 
-/// The same configuration with only this server.
+/// Returns the configuration with its nameservers replaced by `server`.
 fn with_nameserver(resolv_conf: &str, server: Ipv4Addr) -> String {
     let others = resolv_conf.lines().filter(|line| !line.trim_start().starts_with("nameserver"));
     let lines = others.map(|line| format!("{line}\n"));
     std::iter::once(format!("nameserver {server}\n")).chain(lines).collect()
 }
 
-/// The host's configuration without loopback servers, which a bridged container cannot reach. If
-/// no server is left, systemd-resolved's upstream servers are used, and then the fallback.
+/// Returns the host's configuration without loopback servers, which a bridge container cannot
+/// reach. If none remain, uses systemd-resolved's upstream servers, then the fallback servers.
 fn container_resolv_conf(host: &str, upstream: impl FnOnce() -> String) -> String {
     let mut nameservers = reachable_nameservers(host);
     if nameservers.is_empty() {
@@ -180,8 +180,8 @@ fn reachable_nameservers(text: &str) -> Vec<String> {
             let mut words = line.split_whitespace();
             (words.next() == Some("nameserver")).then(|| words.next()).flatten()
         })
-        // An IPv6 server with a zone (`fe80::1%eth0`) does not parse, which is right: the container
-        // does not have that interface.
+        // An IPv6 address with a zone (`fe80::1%eth0`) fails to parse and is dropped. That is
+        // intended, since the container does not have that interface.
         .filter(|server| server.parse::<std::net::IpAddr>().is_ok_and(|ip| !ip.is_loopback()))
         .map(str::to_string)
         .collect()

@@ -1,5 +1,5 @@
-//! The seccomp profiles; each is compiled once per agent to a file that executors load. Owns their
-//! rules. Compiling takes ~11 ms of CPU, which a container start should not need.
+//! Defines the seccomp profiles. Each is compiled once per agent to a file that executors load,
+//! because compiling takes about 11 ms of CPU, too much for every container start.
 
 use libseccomp::{
     ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall,
@@ -14,9 +14,9 @@ use thiserror::Error;
 
 /// Allowed system calls, by name.
 const ALLOWED: &str = include_str!("seccomp_default.txt");
-/// Increase this when the rules in this file change: the list's hash does not include them.
+/// Increment this when the rules in this file change, because the hash does not cover them.
 const RULES_VERSION: u8 = 2;
-/// System calls that are allowed together with a capability, as in Docker.
+/// System calls that each capability additionally allows, as in Docker.
 const WITH_CAPABILITY: [(&str, &str); 12] = [
     ("CAP_BPF", "bpf"),
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
@@ -60,11 +60,11 @@ pub enum SeccompProfileError {
     },
 }
 
-/// Path of the file below `run_dir` with the profile for a container with these capabilities;
-/// compiles the profile if this version of it does not exist yet.
+/// Returns the path in `run_dir` of the profile for a container with these capabilities, compiling
+/// it first if this version does not exist yet.
 ///
 /// # Errors
-/// libseccomp refuses a rule, or the run directory cannot be written.
+/// libseccomp rejects a rule, or the run directory cannot be written.
 pub fn compiled(run_dir: &Path, granted: &[&str]) -> Result<PathBuf, SeccompProfileError> {
     let calls = of_capabilities(granted);
     let path = run_dir.join(format!("seccomp-{}.bpf", version(&calls)));
@@ -79,7 +79,7 @@ pub fn compiled(run_dir: &Path, granted: &[&str]) -> Result<PathBuf, SeccompProf
     Ok(path)
 }
 
-/// The system calls that are allowed with these capabilities.
+/// Returns the additional system calls that these capabilities allow.
 fn of_capabilities(granted: &[&str]) -> BTreeSet<&'static str> {
     let own = WITH_CAPABILITY.iter().filter(|(capability, _)| granted.contains(capability));
     own.flat_map(|(_, calls)| calls.split_whitespace()).collect()
@@ -101,8 +101,8 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
     for arch in further_architectures() {
         filter.add_arch(*arch)?;
     }
-    // A tree instead of a list: in a list, the most frequent calls would come after hundreds of
-    // others.
+    // Use a binary tree, because in a linear list the most frequent calls would come after hundreds
+    // of others.
     filter.set_ctl_optimize(2)?;
     let allowed = ALLOWED.lines().filter(|l| !l.starts_with('#')).flat_map(str::split_whitespace);
     for name in allowed.chain(more.iter().copied()) {
@@ -143,7 +143,7 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
     Ok(filter)
 }
 
-/// 32-bit architectures whose programs the same kernel runs.
+/// Returns the 32-bit architectures whose binaries this kernel can also run.
 fn further_architectures() -> &'static [ScmpArch] {
     if cfg!(target_arch = "x86_64") {
         &[ScmpArch::X86, ScmpArch::X32]

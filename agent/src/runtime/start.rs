@@ -12,15 +12,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Maximum time a container may take to be created, in seconds: a cold SD card and a large image on
-/// a busy Pi Zero need a few.
+/// Timeout for creating a container, in seconds. A large image on a cold SD card takes several
+/// seconds on a busy Pi Zero.
 pub const CREATE_TIMEOUT_S: u64 = 60;
 
-/// Starts the executor of a run directory that holds its specification, and waits until its
-/// container is created.
+/// Starts the executor for the spec in run directory `dir`, and waits until it has created the
+/// container.
 ///
 /// # Errors
-/// The container cannot be created, or [`CREATE_TIMEOUT_S`] pass.
+/// The container cannot be created, or [`CREATE_TIMEOUT_S`] elapses.
 pub async fn executor(
     executable: &Path,
     dir: &Path,
@@ -40,14 +40,15 @@ pub async fn executor(
     let ready = child.stdout.take();
     let feed = child.stdin.take();
     let secrets = Secret::new(codec::to_bytes(secrets).map_err(RuntimeError::Frame)?);
-    // Reaps the executor when it ends; the handle notices the end by its connection.
+    // Reap the executor when it exits. The handle detects the exit through its connection.
     tokio::spawn(async move { child.wait().await });
     let greeting = timeout(Duration::from_secs(CREATE_TIMEOUT_S), async {
         if let Some(mut feed) = feed {
             // If the executor has exited already, the error below gives the reason.
             let _broken = feed.write_all(secrets.expose()).await;
         }
-        // Ends when the executor has bound its socket, or has exited: no polling for a file.
+        // The executor closes stdout once it has bound its socket or exited, which avoids polling
+        // for the socket file.
         if let Some(mut ready) = ready {
             let _nothing_is_written = ready.read_u8().await;
         }

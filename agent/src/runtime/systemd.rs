@@ -36,8 +36,9 @@ impl Runtime {
     }
 }
 
-/// Stops every container with its stop signal and waits for them. The agent must not be running.
-/// Nothing is recorded, so the tasks start again after the next boot. Returns their number.
+/// Stops every container with its stop signal, waits for them and returns how many were stopped.
+/// The agent must not be running. Nothing is recorded, so the tasks start again after the next
+/// boot.
 pub async fn stop_for_shutdown(run_dir: &Path) -> usize {
     let stop = async |entry: fs::DirEntry| {
         let Ok(Greeting::Alive(task)) = handle::connect(&entry.path()).await else { return false };

@@ -44,7 +44,7 @@ impl TaskCgroup<'_> {
     }
 }
 
-/// The resident memory of a process, with shared pages divided among their users.
+/// Returns a process's PSS: its resident memory, with shared pages divided among their users.
 fn proportional_bytes(pid: i32) -> Option<u64> {
     let rollup = read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;

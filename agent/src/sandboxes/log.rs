@@ -1,7 +1,8 @@
-//! Reads the logs of a sandbox: rotated part, present part, only the last lines, and new lines.
+//! Reads a sandbox's logs across the rotated and current files, with support for tailing and
+//! following.
 //!
-//! The task can change these files, so nothing about them is trusted: links are not followed, and
-//! only plain files count as logs.
+//! The task can modify these files, so they are untrusted: symlinks are not followed, and only
+//! regular files are read.
 
 use nix::fcntl::OFlag;
 use std::fs::{File, OpenOptions};
@@ -12,8 +13,8 @@ use thiserror::Error;
 
 /// Bytes read at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Bytes that are searched for the last lines; several times the size at which a log is rotated. A
-/// task may have made its file terabytes long without content.
+/// Maximum bytes scanned for the last lines, several times the rotation size. A task could have
+/// made its log a sparse file of terabytes.
 const TAIL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, Error)]
@@ -42,11 +43,11 @@ struct LogSegment {
 }
 
 impl LogSegment {
-    /// `None` when the file does not exist.
+    /// Returns `None` if the file does not exist.
     fn open(path: &Path) -> Result<Option<LogSegment>, LogError> {
         let opened = OpenOptions::new()
             .read(true)
-            // Non-blocking: opening a fifo of that name must not block a thread forever.
+            // O_NONBLOCK keeps a FIFO with this name from blocking the thread forever.
             .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits())
             .open(path);
         let file = match opened {
@@ -71,8 +72,8 @@ impl LogSegment {
         self.file.seek(SeekFrom::Start(to)).map(drop).map_err(|source| self.failed(source))
     }
 
-    /// Reads from the present position; empty at the end. A file that was truncated is read from
-    /// its start.
+    /// Reads from the current position, and returns nothing at EOF. A truncated file is reread from
+    /// the start.
     fn read(&mut self) -> Result<Vec<u8>, LogError> {
         let at = self.file.stream_position().map_err(|source| self.failed(source))?;
         if self.length()? < at {
@@ -104,7 +105,7 @@ impl LogSegment {
             self.file.read_exact(&mut chunk).map_err(|source| self.failed(source))?;
             for (index, byte) in chunk.iter().enumerate().rev() {
                 let position = begin + index as u64;
-                // The line end of the last line does not begin another one.
+                // A trailing newline does not start another line.
                 if *byte == b'\n' && position + 1 < length {
                     found += 1;
                     if found == lines {
@@ -114,7 +115,7 @@ impl LogSegment {
             }
             at = begin;
         }
-        // The text before the first line end is a line too.
+        // The text before the first newline also counts as a line.
         Ok((first, if length > 0 { found + 1 } else { 0 }))
     }
 
@@ -123,8 +124,7 @@ impl LogSegment {
     }
 }
 
-/// Reads one log from a chosen position, across rotations. Blocking: use it on a thread that may
-/// block.
+/// Reads one log from a chosen position, across rotations. All methods block.
 pub struct LogReader {
     current: PathBuf,
     rotated: Option<LogSegment>,
@@ -132,15 +132,15 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Opens `stdout` or `stderr` of a sandbox; with `tail_lines`, only its last lines. A log that
-    /// does not exist yet is empty.
+    /// Opens a sandbox's `stdout` or `stderr`, limited to the last `tail_lines` lines if set. A log
+    /// that does not exist yet reads as empty.
     ///
     /// # Errors
-    /// When a file is not a plain file or cannot be read.
+    /// A log is not a regular file or cannot be read.
     pub fn open(sandbox: &Path, name: &str, tail_lines: Option<u32>) -> Result<Self, LogError> {
         let current = sandbox.join(name);
-        // The present part first: after a rotation in between, lines are shown twice but never
-        // lost.
+        // Open the current file first, so that a concurrent rotation can duplicate lines but never
+        // lose them.
         let mut part = LogSegment::open(&current)?;
         let mut rotated = LogSegment::open(&sandbox.join(format!("{name}.1")))?;
         if let (Some(old), Some(new)) = (&rotated, &part)
@@ -162,10 +162,11 @@ impl LogReader {
         Ok(Self { current, rotated, part })
     }
 
-    /// The next bytes; empty when everything was read. Call again later for more.
+    /// Returns the next chunk, or nothing at the end of the log. Call again later to follow the
+    /// log.
     ///
     /// # Errors
-    /// When a file cannot be read.
+    /// A file cannot be read.
     pub fn read(&mut self) -> Result<Vec<u8>, LogError> {
         if let Some(rotated) = &mut self.rotated {
             let bytes = rotated.read()?;

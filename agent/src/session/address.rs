@@ -15,19 +15,19 @@ const DEFAULT_ROUTE_PROBES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
-/// Any port: nothing is sent to it.
+/// An arbitrary port. Nothing is sent to it.
 const PORT: u16 = 9;
 /// Name prefixes of interfaces that only reach containers and virtual machines on this host.
 const VIRTUAL_INTERFACES: [&str; 7] =
     ["docker", "br-", "veth", "virbr", "cni", "podman", "bramble"];
 
-/// Maximum number of nodes for which the kernel is asked; more would give the same result.
+/// Maximum number of nodes to look up routes for. More would give the same result.
 const ROUTE_LOOKUPS_MAX: usize = 8;
-/// Weight of a node in one of this node's networks; a node behind a router counts 1, because its
-/// address may be out of date.
+/// Vote weight of a node on a directly connected network. A node behind a router counts as 1,
+/// because its address may be stale.
 const ON_LINK: u32 = 10;
 
-/// An address of this node, with the mask of its network.
+/// A local address and its netmask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LocalAddress {
     ip: IpAddr,
@@ -59,13 +59,13 @@ fn choose_address(
     known: &AdvertisedAddress,
     speaks_from: fn(SocketAddr) -> Option<IpAddr>,
 ) -> Option<IpAddr> {
-    // Only the latest ones: an earlier address of another node may belong to this node by now.
+    // Use only each node's latest address, because an older address may now belong to this node.
     let latest = || near.iter().filter_map(|node| node.first());
     let others: BTreeSet<IpAddr> = latest().map(|other| other.ip().to_canonical()).collect();
     let own = |ip: &IpAddr| all.iter().any(|own| own.ip == *ip) && !others.contains(ip);
     let told: Option<IpAddr> = known.ip.parse().ok();
     let known = told.filter(own);
-    // Each node counts for the address from which this node would send to it.
+    // Each node votes for the source address that this node would use to reach it.
     let mut said: BTreeMap<IpAddr, u32> = BTreeMap::new();
     for other in latest().take(ROUTE_LOOKUPS_MAX) {
         let ip = other.ip().to_canonical();
@@ -88,12 +88,12 @@ fn choose_address(
         .or_else(far)
         .or_else(|| all.iter().map(|own| own.ip).find(own))
         .or_else(|| all.first().map(|own| own.ip))
-        // A machine without any network keeps its last address.
+        // A node without any network keeps its last address.
         .or(told)
 }
 
 impl LocalAddress {
-    /// Returns whether an address is in the network of this one.
+    /// Returns whether `other` is in the same subnet as this address.
     fn is_on_link(&self, other: IpAddr) -> bool {
         match (self.ip, self.mask, other) {
             (IpAddr::V4(ip), IpAddr::V4(mask), IpAddr::V4(other)) => {
@@ -107,7 +107,7 @@ impl LocalAddress {
     }
 }
 
-/// The address from which this node would send to another one.
+/// Returns the source address that this node would use to reach `other`.
 fn source_address(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -119,7 +119,7 @@ fn source_address(other: SocketAddr) -> Option<IpAddr> {
     is_usable(ip).then_some(ip)
 }
 
-/// Returns whether other nodes can have a route to an address.
+/// Returns whether an address is potentially routable from other nodes.
 fn is_usable(ip: IpAddr) -> bool {
     let near = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -128,7 +128,7 @@ fn is_usable(ip: IpAddr) -> bool {
     !(near || ip.is_loopback() || ip.is_unspecified())
 }
 
-/// The addresses of this node's networks, IPv4 first.
+/// Returns this host's usable addresses, IPv4 first.
 fn addresses() -> Vec<LocalAddress> {
     let ip = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
@@ -209,7 +209,7 @@ mod tests {
             assert_eq!(found, Some(want.parse().unwrap()), "{near:?}");
         }
         assert_eq!(choose_address(&[], &[], &known("10.77.0.1"), speaks), Some(all[1].ip));
-        // Two nodes on one node have the same single address.
+        // Two nodes on one host share its only address.
         let found =
             choose_address(&all[..1], &[vec![at("10.0.2.15")]], &known("10.0.2.15"), speaks);
         assert_eq!(found, Some(all[0].ip));

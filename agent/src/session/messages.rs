@@ -21,9 +21,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 /// Maximum wait for the handshake response. The leader first commits the agent's record, possibly
 /// to a slow SD card.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between checks of which offered ports other programs use.
+/// Interval between scans for offered ports that other processes are using.
 const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// Requests for a complete set that may wait to be sent: one is enough.
+/// Capacity of the resync request queue. One pending request is enough.
 const RESYNCS_MAX: usize = 1;
 
 /// Sends the agent's record and waits for `Welcome`. `serves` is whether the gateway routes service
@@ -53,23 +53,24 @@ pub(super) struct MessageContext<'a> {
     pub reconciling: &'a ReconcilerHandle,
     pub directory: &'a Directory,
     pub images: &'a Exchange,
-    /// Keeps what the session learns about this node; none in tests of the messages.
+    /// Stores certificate and key updates from the leader. `None` in tests.
     pub endpoint: Option<&'a Endpoint>,
     pub hardware: &'a watch::Receiver<Arc<Hardware>>,
     /// The agent's record without the attributes of its hardware.
     pub bare: &'a Agent,
     pub withheld: &'a Withheld,
-    /// Follows the service table; none in tests of the messages.
+    /// Receives service table updates. `None` in tests.
     pub gateway: Option<&'a Gateway>,
-    /// Finds out how others reach this node now; none in tests of the messages.
+    /// Detects this node's current advertised address. `None` in tests.
     pub reach: Option<DetectAddress<'a>>,
 }
 
-/// Computes how others reach this node now, from the last result.
+/// Detects this node's current advertised address, given the previous result.
 pub(super) type DetectAddress<'a> =
     &'a (dyn Fn(&AdvertisedAddress) -> AdvertisedAddress + Send + Sync);
 
-/// The agent's record with the attributes of its hardware. Attributes that users have set win.
+/// Returns the agent's record with its hardware attributes added. User-set attributes take
+/// precedence.
 pub(super) fn with_hardware(agent: &Agent, hardware: &Hardware) -> Agent {
     let mut agent = agent.clone();
     for (name, value) in hardware.attributes() {
@@ -78,7 +79,7 @@ pub(super) fn with_hardware(agent: &Agent, hardware: &Hardware) -> Agent {
     agent
 }
 
-/// Exchanges messages until the stream ends or a set cannot be used.
+/// Exchanges messages until the stream closes or an assignment set cannot be applied.
 pub(super) async fn exchange_messages(
     agent: &Agent,
     heard: MessageContext<'_>,
@@ -150,7 +151,7 @@ async fn receive_loop(
                     ),
                     ApplyOutcome::Gap => {
                         tracing::debug!(generation, "requesting a full assignment set");
-                        // One request that is waiting already is enough.
+                        // If the queue is full, a resync is already pending.
                         let _ = resync.try_send(());
                     }
                 }
@@ -171,7 +172,7 @@ async fn send_loop(
     let mut hardware = heard.hardware.clone();
     let mut statuses = reconciling.outbox.watch();
     let mut held = reconciling.held.clone();
-    // They never change without a gateway.
+    // Without a gateway, these never change.
     let (mut occupied, (mut serves, mut numbered)) = match heard.gateway {
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
         None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
@@ -184,13 +185,13 @@ async fn send_loop(
     let mut of_images = ImageReporter::of(images);
     let mut looks = tokio::time::interval(PORT_SCAN_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first check is done here, not at the interval's first tick.
+    // Run the first scan now instead of on the interval's first tick.
     looks.reset();
     offers.scan_ports();
     let mut renew = Instant::now();
     let has_moved = || heard.reach.is_some_and(|look| look(&agent.reach) != agent.reach);
     let mut nodes = heard.directory.changes();
-    // A node may have been seen since the address was chosen.
+    // A new node may have been discovered since the address was chosen.
     let mut moved = has_moved();
     loop {
         statuses.mark_unchanged();
@@ -211,8 +212,8 @@ async fn send_loop(
         let seen = hardware.borrow_and_update().clone();
         let now = Agent { reach: agent.reach.clone(), ..with_hardware(heard.bare, &seen) };
         if now != *agent || moved {
-            // Attributes are stored with the agent's record, which only the greeting of a new
-            // session updates.
+            // Attributes are part of the agent's record, which is updated only by a new session's
+            // handshake.
             return Err(SessionError::Changed);
         }
         offers.set_hardware(seen);
@@ -233,7 +234,7 @@ async fn send_loop(
             renew = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
         }
         send.flush().await.map_err(|error| SessionError::Frame(FrameError::Write(error)))?;
-        // The senders outlive the session; if not, the agent is ending.
+        // The senders outlive the session unless the agent is exiting.
         tokio::select! {
             Ok(()) = statuses.changed() => {}
             // Ports of an exited task can be offered at once.
@@ -261,7 +262,7 @@ struct ImageReporter<'a> {
     queries: QuerySession<'a>,
     inquiries: watch::Receiver<u64>,
     held: watch::Receiver<Arc<Vec<HeldImage>>>,
-    /// The images reported in this session; at its start the leader knows of none.
+    /// The images reported in this session. The leader knows of none when a session starts.
     reported: Arc<Vec<HeldImage>>,
 }
 
@@ -294,7 +295,7 @@ impl<'a> ImageReporter<'a> {
         tokio::select! {
             Ok(()) = self.held.changed() => {}
             Ok(()) = self.inquiries.changed() => {}
-            // Both senders outlive the session; if not, the agent is ending.
+            // Both senders outlive the session unless the agent is exiting.
             else => std::future::pending().await,
         }
     }

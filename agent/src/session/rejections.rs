@@ -8,7 +8,7 @@ use bramble_net::Dismissal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// Pause before the same message is logged again.
+/// Minimum interval between repeated log messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The masters that have rejected this agent since its last session.
@@ -33,8 +33,8 @@ impl RejectingMasters {
         }
     }
 
-    /// Returns whether to log it: only when a master has refused for a second time, although it is
-    /// tried last.
+    /// Returns whether to log a rejection. Logs only once a master rejects the agent a second time,
+    /// despite being tried last.
     fn should_log(&mut self, master: NodeId, now: Instant) -> bool {
         if self.masters.insert(master) {
             return false;

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// Greets the leader and exchanges messages until the stream ends. `welcomed` is called after the
-/// greeting.
+/// Performs the handshake, calls `welcomed`, then exchanges messages until the stream closes.
 ///
 /// # Errors
-/// The reason why the session ended; it always ends.
+/// Always returns the reason that the session ended.
 pub async fn run_session(
     agent: &Agent,
     reconciling: &ReconcilerHandle,
@@ -24,7 +23,7 @@ pub async fn run_session(
     mut receive: impl AsyncRead + Unpin,
     welcomed: impl FnOnce(),
 ) -> Result<(), SessionError> {
-    // The simulation does not tell processes of one node apart.
+    // The simulation does not distinguish between process incarnations of a node.
     messages::handshake(agent, (0, false), &mut send, &mut receive).await?;
     welcomed();
     reconciling.set_connected(true).await;

@@ -1,4 +1,4 @@
-//! Runs a command for a stream: frames of input go to the command, frames of output come back.
+//! Serves an exec stream, forwarding input frames to the command and its output frames back.
 
 use super::StreamError;
 use crate::runtime::{ExecSession, ExecStreams};
@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 
 /// Bytes of output in one frame.
 const OUTPUT_BYTES: usize = 16 * 1024;
-/// Frames of output that may wait for the reader.
+/// Maximum number of queued output frames.
 const OUTPUTS_MAX: usize = 8;
-/// Changes of the terminal's size that may wait.
+/// Maximum number of queued terminal resizes.
 const RESIZES_MAX: usize = 8;
-/// Maximum wait for output after the command's end: a child that still runs may hold its pipes open
+/// Maximum wait for output after the command exits, since a surviving child may hold the pipes open
 /// forever.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,11 +51,11 @@ pub(super) async fn serve(
             }
         };
         if !read {
-            // Output that comes later is dropped: it is from a child that outlived the command.
+            // Any later output comes from a child that outlived the command, and is dropped.
             let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
         }
         if let Some(words) = session.error_output() {
-            // Fails only when the stream has ended.
+            // Fails only if the stream has closed.
             let _ = outputs.send(ExecOutput::Stderr(format!("{words}\r\n").into_bytes())).await;
         }
         let last = match ended {
@@ -65,14 +65,14 @@ pub(super) async fn serve(
         let _ = outputs.send(last).await;
     };
     tokio::select! {
-        // The command and the writing of its output end together.
+        // Wait for both the command to exit and its output to be written.
         (written, ()) = async { tokio::join!(write_all(frames, send), command) } => written,
         // When the reader is gone, dropping the session kills the command.
         Err(error) = take_input(receive, stdin, resizes) => Err(error.into()),
     }
 }
 
-/// Splits the streams of a session into input, output and error output.
+/// Splits a session's streams into stdin, stdout and stderr.
 fn split(streams: Option<ExecStreams>) -> (Option<Writer>, Option<Reader>, Option<Reader>) {
     match streams {
         None => (None, None, None),
@@ -92,7 +92,7 @@ async fn read_all(
 ) {
     let Some(mut reader) = reader else { return };
     let mut buffer = vec![0; OUTPUT_BYTES];
-    // An error of a pipe or terminal counts as its end.
+    // A read error on a pipe or terminal is treated as EOF.
     while let Ok(count @ 1..) = reader.read(&mut buffer).await {
         if outputs.send(output(buffer[..count].to_vec())).await.is_err() {
             return;
@@ -114,7 +114,8 @@ async fn write_all(
     Ok(())
 }
 
-/// Resolves only with an error: the end of the input is not the end of the command.
+/// Forwards input to the command. Resolves only on error, because the command keeps running after
+/// EOF.
 async fn take_input(
     mut receive: impl AsyncRead + Unpin,
     mut stdin: Option<Writer>,
@@ -126,13 +127,13 @@ async fn take_input(
                 if let Some(writer) = &mut stdin
                     && (writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err())
                 {
-                    // The command has closed its input; its output is still needed.
+                    // The command has closed its stdin, but its output must still be forwarded.
                     stdin = None;
                 }
             }
             ExecInput::StdinClosed => stdin = None,
             ExecInput::Resize { rows, columns } => {
-                // Only the latest size matters, so a change may be dropped if too many wait.
+                // Only the latest size matters, so a resize may be dropped if the queue is full.
                 let _ = resizes.try_send((rows, columns));
             }
         }

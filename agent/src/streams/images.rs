@@ -1,4 +1,4 @@
-//! Loads images for a stream: an archive comes in, progress goes back.
+//! Serves an image load stream, which receives an archive and reports progress.
 
 use super::StreamError;
 use crate::images::{Images, Naming};
@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-/// Interval between reports of how much was read.
+/// Interval between reports of the bytes read.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-/// Lines of progress that may wait for the reader; more are dropped, except the last one.
+/// Maximum number of queued progress lines. Further lines are dropped, but the final result is not.
 const PROGRESS_LINES_MAX: usize = 64;
 
 pub(super) async fn load(

@@ -1,4 +1,4 @@
-//! Sends a log to a stream: the present content, then new lines while the task runs.
+//! Serves a log stream: the existing content, then new lines while the task runs.
 
 use super::{LogReader, StreamError};
 use crate::reconciler::TaskStates;
@@ -10,9 +10,9 @@ use bramble_protocol::message::StreamReply;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// Pause between checks of a followed log. Polling instead of inotify: a rotated log is a new file,
-/// inotify watches are limited and shared with the user's programs, and a check costs only two
-/// system calls, and only while somebody follows the log.
+/// Poll interval for a followed log. inotify is not used because a rotated log is a new file, and
+/// watches are limited and shared with the user's processes. A poll costs only two system calls,
+/// and runs only while a client follows the log.
 const FOLLOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A request for a task's log.
@@ -37,8 +37,7 @@ pub(super) async fn serve(
     write_frame(send, &StreamReply::Ready).await?;
     let mut reader = Some(reader);
     loop {
-        // Before reading: when a task is known to have exited, its last lines are in the file
-        // already.
+        // Check before reading, because a task that has already exited has written its last lines.
         let lives = is_active(roster, &wanted.task_id);
         let bytes = read(&mut reader).await?;
         if !bytes.is_empty() {

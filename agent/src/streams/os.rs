@@ -26,8 +26,8 @@ const UPDATE_BYTES_MAX: u64 = 1 << 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for writing and verifying the spare slot. A slow SD card writes 4 MB per second.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
-/// Bytes after which an update file is flushed to the disk: other writes, for example to a master's
-/// log, have to wait for each flush.
+/// Number of bytes between syncs of an update file. It is small because other writes, such as to a
+/// master's log, wait for each sync.
 const FLUSH_BYTES: u64 = 2 << 20;
 const UPDATE_FILE: &str = "update";
 const NO_IMAGE: &str =
@@ -47,7 +47,7 @@ pub struct InitClient {
 }
 
 impl InitClient {
-    /// Updates are stored in the data directory first: memory may be too small for one.
+    /// Creates a client that stages updates in `data_dir`, since they may not fit in memory.
     pub fn new(data_dir: &Path) -> Self {
         Self::at(Path::new(SOCKET), data_dir)
     }
@@ -85,7 +85,7 @@ impl InitClient {
         timeout(most, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
-    /// Stores an update file on the disk and has it written to the spare slot.
+    /// Saves an update file to disk and has init write it to the spare slot.
     async fn install(&self, file: impl AsyncRead) -> Result<(), String> {
         tokio::fs::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
         let path = RemoveOnDrop(self.dir.join(UPDATE_FILE));
@@ -155,7 +155,7 @@ pub async fn serve_masters(system: Arc<InitClient>, link: Link) {
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(error, "request from another master failed");
             }
-            // Fails if the reader has stopped reading; then there is nothing to finish.
+            // Fails only if the reader has gone, in which case there is nothing to finish.
             let _ = send.finish();
         });
     }
@@ -187,7 +187,7 @@ pub(super) async fn handle_request(
     Ok(write_frame(send, &answer).await?)
 }
 
-/// Installs an update: the file comes in, progress goes back.
+/// Receives an update file and installs it, reporting progress.
 pub(super) async fn stage(
     system: &InitClient,
     file: impl AsyncRead,
@@ -230,7 +230,7 @@ mod tests {
     use tempfile::TempDir;
     use tokio::net::UnixListener;
 
-    /// A simulated first process that records its requests, and the content of update files.
+    /// Starts a fake init process that records its requests and the contents of update files.
     fn fake_init(dir: &TempDir) -> tokio::sync::mpsc::UnboundedReceiver<(Request, Vec<u8>)> {
         let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
         let (sender, asked) = tokio::sync::mpsc::unbounded_channel();

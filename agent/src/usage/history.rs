@@ -17,12 +17,12 @@ pub struct History {
     last: Option<UsageReport>,
 }
 
-/// The steps of one app or machine, the latest first.
+/// The usage steps of one app or node, newest first.
 #[derive(Debug, Default)]
 struct TimeSeries {
     hour: VecDeque<UsageStep>,
     day: VecDeque<UsageStep>,
-    /// Steps of the hour since the last one of the day.
+    /// Fine-grained steps recorded since the last step was added to `day`.
     gathered: Vec<UsageStep>,
 }
 
@@ -65,7 +65,7 @@ impl History {
         self.apps.retain(|_, track| !track.is_idle());
     }
 
-    /// The steps of an app or, without one, of the host, the latest first.
+    /// Returns the steps of an app, or of the host if `app` is `None`, newest first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
         let track = match app {
             Some(app) => self.apps.get(app),
@@ -89,7 +89,7 @@ impl TimeSeries {
         }
     }
 
-    /// Returns whether nothing is worth remembering anymore.
+    /// Returns whether every recorded step is zero.
     fn is_idle(&self) -> bool {
         let idle = |step: &UsageStep| *step == UsageStep::default();
         self.hour.iter().all(idle) && self.day.iter().all(idle)
@@ -107,7 +107,7 @@ fn mean(steps: &[UsageStep]) -> UsageStep {
     UsageStep { cpu_milli: mean(|s| s.cpu_milli), memory_kib: mean(|s| s.memory_kib), ..sum }
 }
 
-/// The requests since the last step.
+/// Returns the request statistics since the previous step.
 fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
     // A counter that went down means that the gateway was restarted.
     let none = AppTraffic::default();
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!((day.len(), day[0]), (10, expected));
         let machine = history.steps(None, Span::Hour)[0];
         assert_eq!((machine.cpu_milli, machine.memory_kib, machine.requests), (500, 3, 100));
-        // The gateway was replaced and counts anew, then everything is gone.
+        // The gateway restarts and its counters reset. Then all activity stops.
         history.record(measured(201 * 15_000, 7));
         assert_eq!(history.steps(Some(&web), Span::Hour)[0].requests, 7);
         let steps = Span::Day.steps() * 20 + 20;

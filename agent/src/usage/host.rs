@@ -5,7 +5,7 @@ use bramble_protocol::usage::HostUsage;
 use std::fs::read_to_string;
 use std::path::Path;
 
-/// Milliseconds of a tick in `/proc/stat`, which is the same on all machines.
+/// Milliseconds per tick in `/proc/stat`, which is the same on all hosts.
 const TICK_MS: u64 = 10;
 
 /// Measures the host's usage. Unreadable values are 0. `data` is a directory on the disk to

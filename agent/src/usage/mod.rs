@@ -21,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// Maximum wait for the gateway's numbers.
+/// Maximum wait for the gateway's traffic counters.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects usage measurements and their history. Cheap to clone.
@@ -84,15 +84,16 @@ impl UsageMeter {
         ended.busy_ms.clone()
     }
 
-    /// The usage of an app here or, without one, of the host, the latest step first.
+    /// Returns the usage history of an app on this node, or of the host if `app` is `None`, newest
+    /// first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner).steps(app, span)
     }
 
-    /// Fills the history as long as the agent runs.
+    /// Records usage history for as long as the agent runs.
     pub(crate) async fn record_history(self) {
         let mut steps = interval(Duration::from_secs(Span::Hour.step_s()));
-        // Each measurement stands for one step.
+        // Each measurement represents one full step, so missed ticks must not fire in a burst.
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;

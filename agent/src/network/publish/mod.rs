@@ -73,14 +73,14 @@ pub struct PortPublisher {
 
 struct DesiredPorts {
     maps: PortMaps,
-    /// Counts changes of `maps`.
+    /// Incremented on every change to `maps`.
     generation: u64,
 }
 
 struct Active {
     nft: NftPublisher,
     proxy: ProxyPublisher,
-    /// Serves IPv6 while the kernel handles IPv4: containers have no IPv6 address to forward to.
+    /// Serves IPv6 while nftables handles IPv4, because containers have no IPv6 address to DNAT to.
     ipv6_proxy: ProxyPublisher,
     publication: Publication,
     firewall: Firewall,
@@ -93,7 +93,7 @@ struct Active {
 }
 
 impl Active {
-    /// Returns whether the firewall's rules were read again.
+    /// Returns whether the firewall rules were reloaded.
     async fn refresh_firewall(&mut self) -> bool {
         let refreshed = self.firewall.refresh().await;
         if refreshed {
@@ -178,11 +178,11 @@ impl PortPublisher {
         });
     }
 
-    /// Publishes the desired ports unless something was published before: tasks without published
-    /// ports still need the rules for outgoing connections.
+    /// Writes the initial rules if nothing has been published yet. Tasks without published ports
+    /// still need the rules for outbound connections.
     ///
     /// # Errors
-    /// As [`PortPublisher::apply`].
+    /// See [`PortPublisher::apply`].
     pub async fn ensure(&self) -> Result<(), PublishError> {
         if self.active.lock().await.generation == 0 {
             self.change(|_| {});
@@ -196,11 +196,11 @@ impl PortPublisher {
         (wanted.generation, wanted.maps.clone())
     }
 
-    /// Publishes all changes so far. Callers that wait at the same time share one run, so that a
-    /// hundred starting tasks do not write the table a hundred times.
+    /// Publishes all pending changes. Concurrent callers share one update, so that a hundred
+    /// starting tasks do not write the table a hundred times.
     ///
     /// # Errors
-    /// When no publisher works.
+    /// Neither nftables nor the proxy can publish the ports.
     pub async fn apply(&self) -> Result<(), PublishError> {
         let (needed, _) = self.desired();
         let mut active = self.active.lock().await;
@@ -213,11 +213,11 @@ impl PortPublisher {
         Ok(())
     }
 
-    /// Publishes everything again if a firewall has removed the table or changed its FORWARD
-    /// policy, and retries a table that was rejected.
+    /// Republishes all ports if a firewall has removed the table or changed its FORWARD policy, and
+    /// retries a table that was rejected.
     ///
     /// # Errors
-    /// As [`PortPublisher::apply`].
+    /// See [`PortPublisher::apply`].
     pub async fn repair(&self) -> Result<(), PublishError> {
         let stale = {
             let mut active = self.active.lock().await;
@@ -235,7 +235,7 @@ impl PortPublisher {
         self.apply().await
     }
 
-    /// The problems that keep containers from using the network.
+    /// Returns alerts for problems that break container networking.
     pub async fn alerts(&self) -> Vec<HostAlert> {
         let active = self.active.lock().await;
         let mut alerts = active.firewall.alerts(active.nft.bridge());
@@ -246,7 +246,7 @@ impl PortPublisher {
     /// Removes all published ports.
     ///
     /// # Errors
-    /// When the publisher fails.
+    /// The proxy fails to close its ports.
     pub async fn close(&self) -> Result<(), PublishError> {
         self.change(PortMaps::clear);
         let mut active = self.active.lock().await;

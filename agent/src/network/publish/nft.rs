@@ -1,6 +1,7 @@
-//! Publishes ports in the kernel: by one nftables table of our own, always replaced as a whole.
+//! Publishes ports in the kernel, through a dedicated nftables table that is always replaced as a
+//! whole.
 //!
-//! Other tables are not changed, so this one cannot help where another drops forwarded packets.
+//! Other tables are never modified, so this cannot override a table that drops forwarded packets.
 
 use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
@@ -10,7 +11,7 @@ use std::fmt::Write;
 use std::fs;
 use std::net::Ipv4Addr;
 
-/// Publishes by destination NAT.
+/// Publishes ports with DNAT.
 #[derive(Debug)]
 pub struct NftPublisher {
     bridge: String,
@@ -21,7 +22,7 @@ pub struct NftPublisher {
 }
 
 impl NftPublisher {
-    /// A publisher for the containers on `bridge`.
+    /// Creates a publisher for the containers on `bridge`.
     pub fn new(bridge: &str, subnet: Subnet, others: Vec<(Ipv4Addr, Ipv4Addr)>) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
         NftPublisher { bridge, subnet, others, table }
@@ -53,8 +54,8 @@ impl NftPublisher {
         )
     }
 
-    /// The text of the table. Priorities are numbers, not names: nft 1.0.6 does not know `dstnat`
-    /// in the output hook.
+    /// Returns the nft script for the table. Priorities are numeric because nft 1.0.6 does not
+    /// accept `dstnat` in the output hook.
     fn script(&self, maps: &PortMaps) -> String {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
         let refusals = self.reject_chains();
@@ -106,7 +107,8 @@ table ip {table} {{
     pub async fn replace(&self, maps: &PortMaps) -> Result<(), PublishError> {
         let written = nft(&self.script(maps)).await;
         written.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
-        // After the table, whose first chain keeps containers away from the host's loopback.
+        // Enable this only after writing the table, whose `guard` chain blocks container access to
+        // the host's loopback.
         fs::write(self.route_localnet(), "1")
             .map_err(|source| PublishError::Sysctl { path: self.route_localnet(), source })
     }
@@ -135,7 +137,7 @@ table ip {table} {{
         let _covered_by_the_alert = nft(&script).await;
     }
 
-    /// Returns whether another program has removed the table.
+    /// Returns whether another process has removed the table.
     pub fn is_lost(&self) -> bool {
         has_table(&format!("ip {}", self.table)).is_ok_and(|has| !has)
     }

@@ -1,5 +1,5 @@
-//! Publishes ports without nftables: this process accepts connections and copies their data. About
-//! five times slower than the kernel, and the ports work only while the agent runs.
+//! Userspace proxy that publishes ports without nftables. It is about five times slower than the
+//! kernel, and the ports work only while the agent runs.
 
 use super::{PortMaps, PublishError, Transport};
 use crate::network::port_retry::retry_while_in_use;
@@ -15,20 +15,20 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Maximum number of connections of one published TCP port at the same time.
+/// Maximum concurrent connections per published TCP port.
 const CONNECTIONS_MAX: usize = 1024;
 /// Maximum wait for the container to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after accepting a connection has failed, for example because too many files are open.
+/// Delay after a failed accept, for example because too many files are open.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long after publishing a port its connections wait for the container to start listening.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25);
 
-/// Publishes ports by copying data in this process.
+/// Publishes ports by proxying them in this process.
 #[derive(Debug, Default)]
 pub struct ProxyPublisher {
-    /// Only TCP over IPv6: nftables publishes the rest.
+    /// Whether to proxy only TCP over IPv6, leaving the rest to nftables.
     only_ipv6: bool,
     served: Mutex<BTreeMap<(Transport, u16), ProxiedPort>>,
 }
@@ -51,7 +51,8 @@ impl ProxyPublisher {
         ProxyPublisher::default()
     }
 
-    /// For hosts whose kernel forwards IPv4 to the containers, which have no IPv6 address.
+    /// Creates an IPv6-only proxy, for hosts whose kernel forwards IPv4. Containers have no IPv6
+    /// address.
     pub fn of_ipv6() -> ProxyPublisher {
         ProxyPublisher { only_ipv6: true, ..ProxyPublisher::default() }
     }
@@ -66,17 +67,17 @@ impl ProxyPublisher {
         served.retain(|key, port| {
             let keep = maps.get(key) == Some(&port.to);
             if !keep {
-                // `replace` needs some task: a handle cannot be moved out of a type with a
-                // destructor.
+                // Swap in a no-op task, because a field cannot be moved out of a type that
+                // implements `Drop`.
                 let task = std::mem::replace(&mut port.task, tokio::spawn(async {}));
                 task.abort();
                 ended.push(task);
             }
             keep
         });
-        // A port is free only when its task has really ended.
+        // A port is released only once its task has finished.
         for task in ended {
-            // An aborted task returns an error that says so.
+            // Ignore the cancellation error from the aborted task.
             let _ = task.await;
         }
         for (&(transport, port), &to) in &maps {
@@ -112,7 +113,7 @@ async fn serve(
         Transport::Tcp => {
             let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
             let listener = retry_while_in_use(in_use, bind).await?;
-            // On a host without IPv6 no client can connect by it.
+            // Ignore errors, since the host may not have IPv6.
             let further = listen_at(of_ipv6(port)).ok();
             Ok(tokio::spawn(async move {
                 tokio::join!(serve_tcp(listener, to), async {

@@ -1,4 +1,4 @@
-//! Builds pods again from the containers that an earlier agent process left.
+//! Reassembles pods from the containers left by a previous agent process.
 
 use super::{Pod, PodExits, PodPart, TaskContainers, is_success};
 use crate::reconciler::driver::{Container, ContainerExit, RecoveredTask};
@@ -6,7 +6,7 @@ use bramble_core::model::{Assignment, TaskId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The pod of each container that belongs to one.
+/// Maps each pod container's ID to its pod's assignment.
 pub fn owners(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
 ) -> BTreeMap<&TaskId, &Arc<Assignment>> {
@@ -14,7 +14,7 @@ pub fn owners(
     pods.flat_map(|pod| pod.spec.pod.iter().map(move |task| (&task.task_id, pod))).collect()
 }
 
-/// Combines the containers of each pod; other containers stay as they are.
+/// Groups recovered containers by pod. Other containers are passed through unchanged.
 pub fn assemble<C: Container>(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     mut found: BTreeMap<TaskId, RecoveredTask<C>>,
@@ -43,9 +43,9 @@ pub fn assemble<C: Container>(
     whole
 }
 
-/// The state of a pod from the states of its containers. If some left no files or have no executor,
-/// the agent ended while it created the pod; but if another container has run, all were created,
-/// and those have exited.
+/// Derives a pod's state from its containers. If some have no files or no executor, the agent
+/// exited while creating the pod. However, if any container has run, all of them were created, and
+/// the missing ones count as exited.
 fn joined<C: Container>(
     pod: &Assignment,
     parts: Vec<Option<RecoveredTask<C>>>,

@@ -5,13 +5,13 @@ use crate::reconciler::driver::ContainerExit;
 use crate::reconciler::terminal_status::{LEASE_EXPIRED, TerminalStatus, terminal_status};
 use bramble_core::model::{ContainerStatus, PodTask, TaskSpec, TaskState};
 
-/// Message for a pod whose containers have all ended with success.
+/// Message for a pod whose containers all exited successfully.
 const ALL_FINISHED: &str = "every container exited with status 0";
 /// Message for a pod that was stopped, if no other reason is given.
 const STOPPED: &str = "stopped";
 
-/// Computes the terminal status of a pod: the pod failed if a container failed by itself, and the
-/// message names that one.
+/// Computes a pod's terminal status. The pod fails if a container failed on its own, and the
+/// message names that container.
 pub(in crate::reconciler) fn pod_terminal_status(
     ends: &PodExits,
     spec: &TaskSpec,
@@ -37,7 +37,7 @@ fn is_lease_over(ending: &ContainerExit) -> bool {
     matches!(ending, ContainerExit::Exited(exit) if exit.lease_over)
 }
 
-/// The states of the containers that have exited, each judged like a task of its own.
+/// Returns the status of each exited container, evaluated as if it were a standalone task.
 pub(super) fn ended(
     ends: &PodExits,
     pod: &[PodTask],
@@ -62,8 +62,8 @@ pub(super) fn ended(
     pod.iter().enumerate().map(status).collect()
 }
 
-/// Updates the known states of a pod's containers: `told` has the new states of some or all of
-/// them, the others get the state of the pod. Without a pod the list is empty.
+/// Merges the updates in `told` into the known states of a pod's containers. Non-terminal
+/// containers without an update take the pod's state. Returns an empty list for an app.
 pub(in crate::reconciler) fn merge_container_statuses(
     known: &[ContainerStatus],
     pod: &[PodTask],

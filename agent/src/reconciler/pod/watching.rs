@@ -52,7 +52,7 @@ impl PodWatch {
         self.members.iter_mut().for_each(|member| member.checks.end());
     }
 
-    /// Waits for the next event of a container. The future may be dropped and called again.
+    /// Waits for the next event from any container. Cancel-safe.
     pub(in crate::reconciler) async fn next(&mut self) -> TaskEvent {
         let verdicts = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
         let verdict = tokio::select! {
@@ -71,7 +71,7 @@ impl PodWatch {
         self.status_event()
     }
 
-    /// Containers that have exited or are being stopped fail their checks, which is not reported.
+    /// Stops the checks of exited or stopping containers, so that their failures are not reported.
     fn handle_exits(&mut self) {
         let ends = self.ends.borrow_and_update();
         for (member, ending) in self.members.iter_mut().zip(&ends.endings) {
@@ -102,7 +102,7 @@ impl PodWatch {
         }
     }
 
-    /// The probes of all containers, in the order of their definition.
+    /// Returns the probe states of all containers, in definition order.
     fn probes(&self) -> ProbeReport {
         let mut all = ProbeReport::default();
         for told in self.members.iter().map(|member| member.checks.reported()) {
@@ -114,7 +114,8 @@ impl PodWatch {
     }
 }
 
-/// Unhealthy if a running container is; healthy if all running ones with health checks are.
+/// Returns unhealthy if any running container is, and healthy if all running containers with health
+/// checks are.
 fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
     let runs = members.iter().zip(&ends.endings).filter(|(_, ending)| ending.is_none());
     let healths: Vec<Option<bool>> =
@@ -125,7 +126,7 @@ fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
     (!healths.is_empty() && healths.iter().all(|healthy| *healthy == Some(true))).then_some(true)
 }
 
-/// The known state of the pod's probes, separately for each container.
+/// Splits the pod's saved probe state by container.
 fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckState> {
     let mut told = resumed.probes.clone().unwrap_or_default();
     let part = |task: &bramble_core::model::PodTask| {
