@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long an instance may stay unscheduled before it raises an alert.
 const PENDING_ALERT_MS: u64 = 10_000;
 
-/// The same for job runs. It is longer because hundreds may be due at once and queue up.
+/// How long a job run may stay unscheduled before it raises an alert. The limit is higher than for
+/// apps because hundreds of runs may be due at once and queue up.
 const RUN_PENDING_ALERT_MS: u64 = 60_000;
 
 /// The window in which repeated failures count.
@@ -218,7 +219,7 @@ fn node_alerts(vitals: &Vitals) -> Vec<AlertKind> {
 /// Returns the app's alert, if any.
 pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKind> {
     let id = &record.app.id;
-    // Between two failures a task may run for a moment.
+    // A crash-looping task may run briefly between two failures.
     let again = record.failures.values().map(|failures| failures.count).sum::<u32>() > 1
         && record.failures.values().any(|one| now.since_ms(one.last) < FAILURE_WINDOW_MS);
     if again || (record.delay.until > now && record.last_failure.is_some()) {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// Maximum number of voters. More would slow every write and tolerate few more failures.
 pub const VOTERS_MAX: u32 = 5;
 
-/// A master's present role in Raft.
+/// A master's current role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RaftRole {
     /// Not known to Raft yet.
@@ -41,8 +41,8 @@ pub struct MasterStatus {
     pub admitted: bool,
 }
 
-/// The next change of Raft's membership. Changes are made one at a time: the next one is decided
-/// from the result.
+/// The next Raft membership change. Changes are applied one at a time, and each is computed from
+/// the result of the previous change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Replicate the log to this master, without a vote.
@@ -93,8 +93,8 @@ fn remove_departed(
     }
     let mut left = voters.clone();
     left.remove(&parting.id);
-    // An even number of voters tolerates no more failures than one fewer, so another voter is
-    // demoted, but never the leader.
+    // An even number of voters tolerates no more failures than the next lower odd number, so a
+    // second voter is demoted. The leader is never chosen.
     if left.len().is_multiple_of(2) && left.len() > 1 {
         let spare =
             masters.iter().filter(|m| left.contains(&m.id) && m.id != *own).max_by_key(|m| {

@@ -11,13 +11,14 @@ use thiserror::Error;
 pub struct Entry {
     /// Position in the log.
     pub index: u64,
-    /// The leader's clock when it proposed.
+    /// The leader's clock when it proposed the entry.
     pub now: Time,
     pub command: Arc<Command>,
     pub requester: Option<Arc<Requester>>,
 }
 
-/// The client whose request became a command. The log keeps it for events; the state never depends on it.
+/// The client whose request produced a command. It is logged only for use in events; the state
+/// never depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
     pub client_ip: String,
@@ -26,7 +27,8 @@ pub struct Requester {
     /// The authenticated user; `None` for a local client or if no authentication was required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The request targeted a whole app or pod, which is reported to Marathon clients.
+    /// Whether the request targeted a whole app or pod. Such requests are reported to Marathon
+    /// clients.
     pub of_one_app: bool,
 }
 
@@ -36,13 +38,13 @@ pub enum Command {
     Found { cluster: Cluster, founder: Node },
     /// Admit a node, or update the name and role of one already admitted.
     AdmitNode { node: Node },
-    /// Replace the join secret: its digest, and the token for masters to show.
+    /// Replace the join secret's digest and the encrypted token that masters display.
     RotateToken {
         join_secret_sha256: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sealed: Option<SealedToken>,
     },
-    /// An agent (re)appeared with these resources.
+    /// Register or re-register an agent with its resources.
     RegisterAgent { agent: Agent },
     /// Record whether an agent has a session.
     SetReachable { agent_id: AgentId, reachable: bool },
@@ -58,18 +60,20 @@ pub enum Command {
         /// Recorded in the app's history.
         reason: String,
     },
-    /// The step `from_step` is done: go to the next, or finish after the last.
+    /// Complete step `from_step` and start the next step, or finish the deployment after the last
+    /// step.
     AdvanceDeployment { id: DeploymentId, from_step: u32 },
-    /// Stop a deployment at its present step.
+    /// Cancel a deployment at its current step.
     CancelDeployment { id: DeploymentId },
-    /// Add waiting instances of an app's current version.
+    /// Add pending instances of an app's current version.
     AddInstances { app_id: AppId, ids: Vec<InstanceId> },
-    /// Stop instances. An instance with volumes is kept together with them, any other is forgotten.
+    /// Stop instances. Instances with volumes are parked with their volumes; all others are
+    /// removed.
     Decommission { ids: Vec<InstanceId> },
-    /// Assign waiting instances to agents. Each is checked again; an instance that no longer fits
-    /// keeps waiting (see [`crate::event::Event::AssignmentRefused`]).
+    /// Assign pending instances to agents. Each placement is revalidated, and an instance that no
+    /// longer fits stays pending (see [`crate::event::Event::AssignmentRefused`]).
     Assign { assignments: Vec<InstancePlacement> },
-    /// Statuses as agents reported them.
+    /// Record task status updates from agents.
     RecordStatus { statuses: Vec<TaskStatus> },
     /// Reset an app's launch delay.
     ResetDelay { app_id: AppId },
@@ -80,7 +84,7 @@ pub enum Command {
     /// Change groups and the apps in them in one deployment: first the groups, then the apps.
     ChangeGroup {
         deployment_id: DeploymentId,
-        /// The group that the request named.
+        /// The group that the request targeted.
         group: GroupId,
         groups: Vec<GroupChange>,
         apps: Vec<AppChange>,
@@ -99,14 +103,14 @@ pub enum Command {
     KeepAuthority { key_id: String, authority: Sealed, join_token: Sealed },
     /// Create or replace a secret, encrypted with the data key `key_id`.
     PutSecret { name: String, key_id: String, value: Sealed },
-    /// Remove a secret; tasks that have it keep it.
+    /// Remove a secret. Tasks that have already received it are unaffected.
     RemoveSecret { name: String },
-    /// Resize running tasks to the size that their app has now. Each is checked again; a task that
-    /// cannot be resized stays as it is.
+    /// Resize running tasks to their app's current size. Each task is revalidated and left
+    /// unchanged if it cannot be resized.
     Resize { app_id: AppId, ids: Vec<InstanceId> },
     /// Stop instances and delete their volumes, including the data.
     Wipe { ids: Vec<InstanceId> },
-    /// An agent has deleted the data of released volumes.
+    /// Forget released volumes after their agent has deleted the data.
     ForgetVolumes { agent_id: AgentId, ids: Vec<VolumeId> },
     /// Roll back a deployment. Reverts everything that it changed, and nothing else.
     RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: RollbackReason },
@@ -114,19 +118,19 @@ pub enum Command {
     ReviewRollouts { id: DeploymentId },
     /// Promote the canary or blue/green versions of a deployment.
     Promote { id: DeploymentId },
-    /// Add waiting instances of the stable version during a rollout.
+    /// Add pending instances of the stable version during a rollout.
     AddStable { app_id: AppId, ids: Vec<InstanceId> },
     /// Release an unused volume: either an orphan, or a volume of a parked instance, which is then
     /// removed with all of its volumes.
     GiveUpVolume { agent_id: AgentId, id: VolumeId },
-    /// Change an agent's user-defined attributes and the roles that it lends resources to.
+    /// Change an agent's user-defined attributes and the roles to which it offers resources.
     ChangeAgent { agent_id: AgentId, change: AgentChange },
     /// Mark long-unreachable instances as inactive, so that each is replaced.
     Deactivate { ids: Vec<InstanceId> },
     /// Remove instances whose agent is considered lost. If the agent returns, it stops their tasks.
     Expunge { ids: Vec<InstanceId> },
-    /// Remove a node: it is no longer a member, its tasks are replaced, and the join secret is
-    /// changed, so that the node cannot join again by itself.
+    /// Remove a node from the cluster, replace its tasks, and rotate the join secret so that the
+    /// node cannot rejoin automatically.
     RemoveNode { node_id: NodeId, join_secret_sha256: String, sealed: Option<SealedToken> },
     /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
     /// secrets were re-encrypted.
@@ -135,11 +139,11 @@ pub enum Command {
     Drain { agent_id: AgentId },
     /// Resume scheduling on a drained agent. Tasks that have not migrated stay.
     Undrain { agent_id: AgentId },
-    /// Move a task only to balance the load.
+    /// Migrate a task to balance the load.
     Rebalance { task_id: TaskId },
     /// Cancel rebalancing moves that could not complete.
     EndRebalance { task_ids: Vec<TaskId> },
-    /// Every master has the features of this level: see [`crate::level`].
+    /// Raise the feature level once every master supports it. See [`crate::level`].
     RaiseLevel { level: u32 },
     /// Bind the names of loaded images to their digests. An empty set unbinds the name.
     NameImages { images: BTreeMap<String, BTreeSet<String>> },
@@ -151,7 +155,7 @@ pub enum Command {
         /// The next start time and the remaining repetitions, from the schedule.
         next: Option<Time>,
         left: Option<u32>,
-        /// Run counts that a new job carries over from elsewhere.
+        /// Initial run counts for a job imported from elsewhere.
         counts: RunCounts,
     },
     /// Remove a job, and kill its runs.
@@ -171,31 +175,32 @@ pub enum Command {
     },
     /// Mark a job as successful, so that its dependent jobs start.
     SucceedJob { name: JobName },
-    /// Stop runs of jobs; those that are `overdue` count as failed.
+    /// Stop job runs. With `overdue`, they count as failed.
     StopRuns { ids: Vec<InstanceId>, overdue: bool },
-    /// A report from a run, identified by its task id.
+    /// Record a report from the run with this task id.
     ReportRun { name: JobName, task_id: TaskId, report: RunReport },
-    /// A user stops an app that has scaled to zero.
+    /// Stop an app that has scaled to zero, so that requests no longer start it.
     StayStopped { app_id: AppId },
-    /// Replace the cluster's settings. From [`crate::level::SETTINGS`] on, like the next command.
+    /// Replace the cluster settings. Requires [`crate::level::SETTINGS`], as does `RecordDropout`.
     PutSettings { settings: ClusterSettings },
-    /// An agent that no node could reach has reconnected without restarting.
+    /// Record that an agent that no node could reach has reconnected without restarting.
     RecordDropout { agent_id: AgentId },
 }
 
 /// How a command is treated while the leader's disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskPriority {
-    /// It adds a definition, and is refused.
+    /// The command adds a definition and is rejected.
     Adds,
-    /// It starts tasks, which can go on without end; it may use a part of the reserve.
+    /// The command launches tasks, which can repeat indefinitely, so it may use only part of the
+    /// disk reserve.
     Launches,
-    /// Stopping and removing depend on it; it may use all of the reserve.
+    /// The command is needed to stop or remove workloads, so it may use the whole disk reserve.
     Essential,
 }
 
 impl Command {
-    /// The definitions that this command adds to the state.
+    /// Returns the definitions that this command adds to the state.
     pub fn definitions(&self) -> Vec<&App> {
         match self {
             Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => apps
@@ -263,7 +268,7 @@ pub enum DueAction {
     Start,
     /// Skip this run.
     Skip,
-    /// Recompute the time, which came from a clock that was far ahead.
+    /// Recompute a due time that was derived from a clock far in the future.
     Correct,
 }
 
@@ -287,14 +292,15 @@ pub enum UserChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppChange {
-    /// Create; refused if the id is taken.
+    /// Create an app. Rejected if the id is in use.
     Create(App),
-    /// Replace an existing app; refused if it does not exist.
+    /// Replace an app. Rejected if the app does not exist.
     Update(App),
     Restart(AppId),
     Remove(AppId),
-    /// Create or replace an app with a definition that the state already has, so that scaling or
-    /// rolling back a large group is a small command. From [`crate::level::LARGE_INPUT`] on.
+    /// Create or replace an app from a definition that is already in the state, which keeps the
+    /// command small when a large group is scaled or rolled back. Requires
+    /// [`crate::level::LARGE_INPUT`].
     Reuse {
         id: AppId,
         version: Time,
@@ -303,7 +309,7 @@ pub enum AppChange {
 }
 
 impl AppChange {
-    /// The same change as [`AppChange::Reuse`], if the state has its definition.
+    /// Converts the change to [`AppChange::Reuse`] if its definition is already in the state.
     pub fn compact(self, state: &State) -> AppChange {
         let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
         let stored = state.definition(&app.id, app.version);
@@ -324,11 +330,11 @@ impl AppChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupChange {
-    /// Create; refused if a group or an app has that path.
+    /// Create a group. Rejected if a group or an app already has this path.
     Create { id: GroupId, dependencies: Vec<AppId> },
-    /// Create, or give an existing group these dependencies; its members stay.
+    /// Create a group, or set the dependencies of an existing group without changing its members.
     Put { id: GroupId, dependencies: Vec<AppId> },
-    /// Remove the group with everything in it; the root itself stays.
+    /// Remove a group and its contents. The root group is only emptied.
     Remove(GroupId),
 }
 
@@ -343,7 +349,7 @@ pub struct InstancePlacement {
     pub devices: Vec<HeldDevice>,
 }
 
-/// Why a command changed nothing.
+/// The reason why a command was rejected. A rejected command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Rejection {
     #[error("the cluster is already bootstrapped")]
@@ -354,7 +360,7 @@ pub enum Rejection {
     AppExists(AppId),
     #[error("app '{0}' does not exist")]
     AppUnknown(AppId),
-    /// `/a` cannot be an app while `/a/b` is one.
+    /// `/a` cannot be an app while `/a/b` is an app.
     #[error("app '{0}' conflicts with '{1}'")]
     PathTaken(AppId, AppId),
     #[error("app is locked by deployments {0:?}")]
@@ -381,7 +387,7 @@ pub enum Rejection {
     GroupExists(GroupId),
     #[error("the dependency graph has cycles")]
     DependencyCycle,
-    /// The state finds instances by the path in their id.
+    /// Instances are looked up by the app path in their id, so the path must match the app.
     #[error("instance id {0} does not belong to app '{1}'")]
     InstanceMisnamed(InstanceId, AppId),
     #[error("a pod with id [{0}] already exists")]

@@ -1,4 +1,4 @@
-//! The agent's decision: desired tasks x observed tasks -> actions.
+//! Computes the actions that bring an agent's observed tasks to their desired state.
 
 use crate::model::TaskId;
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ pub struct DesiredTask {
 /// The observed state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObservedState {
-    /// Starting: images, network, executor.
+    /// The images, network and executor are being prepared.
     Starting,
     Running,
-    /// Asked to stop.
+    /// The task has been asked to stop.
     Stopping,
     /// Exited; the last status is in the ledger.
     Ended,
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// (wanted: run or stop, seen) -> action, for every pair.
+    /// Covers every combination of desired and observed state.
     #[test]
     fn every_pair_has_its_action() {
         let id = TaskId::new("t");

@@ -11,20 +11,20 @@ use crate::model::{
 };
 use crate::state_machine::after_failure;
 
-/// How long a disconnected agent leaves an exited task to the masters. In that time a new leader
-/// may take over, and would also replace the task.
+/// How long a disconnected agent waits before it restarts an exited task itself. A new leader may
+/// take over in that time and would also replace the task.
 pub const DISCONNECTED_GRACE_MS: u64 = 3_000;
 
 /// The agent's view of an exited task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExitedTask {
-    /// The assignment says that the task should run.
+    /// Whether the assignment requires the task to run.
     pub wanted: bool,
     /// A master has committed the exit, so the cluster decides what follows.
     pub acknowledged: bool,
-    /// The agent stopped it because the node was shut down.
+    /// The agent stopped the task because the node was shut down.
     pub went_down: bool,
-    /// The agent stopped it because the node was disconnected for longer than the app allows.
+    /// The agent stopped the task because the node was disconnected for longer than the app allows.
     pub cut_off: bool,
     /// The terminal state, and the number of earlier local restarts.
     pub state: TaskState,
@@ -194,8 +194,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-        /// A task is never restarted before the grace period and its backoff have passed, only to
-        /// be stopped immediately, or when the decision is not this agent's.
+        /// A task is never restarted before the grace period and its backoff have passed, if it
+        /// would be stopped immediately, or if the decision belongs to the masters.
         #[test]
         fn restarts_respect_grace_backoff_and_stop_time(
             wanted: bool, acknowledged: bool, went_down: bool, leased: bool,

@@ -1,5 +1,5 @@
-//! Options of `docker run` that an app may give (`container.docker.parameters`): which are
-//! supported, which are ignored, and what to use instead of the others.
+//! The `docker run` options in `container.docker.parameters`: supported options, ignored options,
+//! and alternatives to unsupported ones.
 
 mod capability;
 mod value;
@@ -11,7 +11,7 @@ use std::str::FromStr;
 use thiserror::Error;
 use value::{bytes, device, flag, host, is_signal, pair, signed, ulimit, volume};
 
-/// Options that ask for what bramble does anyway, or that have no effect an app could notice.
+/// Options that match bramble's default behavior or have no effect that an app could observe.
 const IGNORED: [&str; 27] = [
     "attach",
     "c",
@@ -86,10 +86,10 @@ pub enum ParameterError {
     NotAllowed { key: String, flag: &'static str },
 }
 
-/// A resource limit of processes.
+/// A process resource limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ulimit {
-    /// `RLIMIT_NOFILE` and such.
+    /// The limit's name, such as `RLIMIT_NOFILE`.
     pub kind: String,
     pub soft: u64,
     pub hard: u64,
@@ -124,7 +124,7 @@ pub struct Parameters {
     pub sysctls: Vec<(String, String)>,
     pub stop_signal: Option<String>,
     pub oom_score_adj: Option<i32>,
-    /// Bytes of memory and swap together; -1 = as much swap as there is.
+    /// The combined memory and swap limit in bytes; -1 means unlimited swap.
     pub memory_swap: Option<i64>,
     /// Run an init process that reaps orphans and forwards signals.
     pub init: bool,
@@ -132,7 +132,7 @@ pub struct Parameters {
     pub no_new_privileges: bool,
     /// Disable the seccomp filter.
     pub unconfined: bool,
-    /// The network that the option names.
+    /// The value of the `network` option.
     pub network: Option<String>,
 }
 
@@ -141,15 +141,15 @@ pub struct Parameters {
 pub struct HostDevice {
     pub host_path: String,
     pub container_path: String,
-    /// Some of `r`, `w`, `m`.
+    /// Any combination of `r`, `w` and `m`.
     pub access: String,
 }
 
 impl Parameters {
-    /// Parse an app's parameters, in order.
+    /// Parses an app's parameters in order.
     ///
     /// # Errors
-    /// The first option that is unknown or has a bad value.
+    /// Fails on the first option that is unsupported or has an invalid value.
     pub fn parse(given: &[(String, String)]) -> Result<Self, ParameterError> {
         let mut parsed = Self::default();
         for (key, value) in given {
@@ -256,7 +256,8 @@ impl Parameters {
                 })?)
             }
             "sysctl" => {
-                // Only sysctls with a namespace; the others would change the whole node.
+                // Only namespaced sysctls are allowed, because the others would affect the whole
+                // host.
                 const NAMESPACED: [&str; 5] =
                     ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
                 let known = |name: &str| NAMESPACED.iter().any(|own| name.starts_with(own));

@@ -27,35 +27,35 @@ pub enum Event {
         agent_id: AgentId,
         reachable: bool,
     },
-    /// A request changed this one app or pod. Its deployment follows.
+    /// A request changed a single app or pod. The events of its deployment follow.
     ChangeRequested {
         requester: Arc<Requester>,
-        /// The command with this one change.
+        /// The command that contains the change.
         command: Arc<Command>,
     },
     /// An app has a new version.
     AppChanged {
         app_id: AppId,
         version: Time,
-        /// Health checks of its new configuration, if the configuration is new.
+        /// The health checks of the new configuration, if the configuration changed.
         added_checks: Vec<HealthCheck>,
         /// How many health checks of an earlier configuration no longer apply.
         removed_checks: u32,
     },
-    /// An app left the group; its tasks may still be stopping.
+    /// An app was removed. Its tasks may still be stopping.
     AppRemoved {
         app_id: AppId,
         removed_checks: u32,
     },
-    /// Deployment events hold the whole deployment: it may be gone from the state when the event is
-    /// read.
+    /// Deployment events carry the whole deployment, because it may no longer be in the state when
+    /// the event is read.
     DeploymentStarted {
         id: DeploymentId,
         version: Time,
         deployment: Arc<Deployment>,
     },
-    /// The previous step is done, and this one (an index from 0) has begun. The first step begins
-    /// with `DeploymentStarted`, the end of the last is `DeploymentFinished`.
+    /// The previous step has completed and `step` (zero-based) has started. `DeploymentStarted`
+    /// marks the start of the first step, and `DeploymentFinished` the completion of the last.
     DeploymentStep {
         id: DeploymentId,
         step: u32,
@@ -101,7 +101,7 @@ pub enum Event {
         /// State and health before the change.
         was: TaskState,
         was_healthy: Option<bool>,
-        /// The instance with the task after the change, also if the task has ended.
+        /// The instance with the updated task, even if the task has exited.
         instance: Box<Instance>,
         /// The health checks that have just begun to fail.
         failed_checks: Vec<HealthCheck>,
@@ -111,16 +111,16 @@ pub enum Event {
     DelayReset {
         app_id: AppId,
     },
-    /// The last task of a removed app has ended.
+    /// The last task of a removed app has exited.
     AppTerminated {
         app_id: AppId,
     },
-    /// A task has ended, and the cluster had already forgotten its instance.
+    /// A task exited after its instance had been removed from the state.
     UnknownTaskEnded {
         task_id: TaskId,
         state: TaskState,
     },
-    /// A request changed a group, or what is in it.
+    /// A request changed a group or its contents.
     GroupChanged {
         group_id: GroupId,
         version: Time,
@@ -130,7 +130,7 @@ pub enum Event {
         instance: Box<Instance>,
         reachable: bool,
     },
-    /// Users changed the attributes or roles of an agent.
+    /// A user changed the attributes or roles of an agent.
     AgentChanged {
         agent_id: AgentId,
     },
@@ -178,7 +178,7 @@ pub enum Event {
     },
 }
 
-/// Why an assignment that was chosen from an offer was refused when it was applied.
+/// The reason why an assignment made from an offer was rejected by the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RefusedAssignment {
     InstanceGone,
@@ -192,10 +192,10 @@ pub enum RefusedAssignment {
     Unsuitable,
     /// A secret that the app needs does not exist.
     SecretMissing,
-    /// Its volumes are on another agent.
+    /// The instance's volumes are on another agent.
     NotReserved,
-    /// The agent is drained.
+    /// The agent is draining.
     AgentDraining,
-    /// Another task holds one of the devices, or they do not match what the app asks for.
+    /// Another task holds one of the devices, or the devices do not match the app's requests.
     DeviceTaken,
 }

@@ -1,7 +1,7 @@
-//! Health transitions: how one more probe of a check changes the health of a task.
+//! Computes how each probe result changes a task's health.
 //!
-//! Owns the counting rules of Marathon's health checks (its contract, section 5.2) and nothing
-//! else: the agent probes, chooses when, and acts on the result.
+//! This module implements only the counting rules of Marathon's health checks (its contract,
+//! section 5.2). The agent schedules and runs the probes and acts on the result.
 
 use crate::model::HealthCheck;
 
@@ -19,15 +19,15 @@ pub enum ProbeOutcome {
 pub struct CheckHealth {
     /// `None` until a probe has counted.
     pub alive: Option<bool>,
-    /// Failures since the last success that counted.
+    /// The number of counted failures since the last success.
     pub consecutive_failures: u32,
-    /// After the first success there is no grace period any more.
+    /// Whether a probe has ever succeeded, which ends the grace period.
     pub had_success: bool,
 }
 
 impl CheckHealth {
-    /// The state of a check whose task was adopted. If a probe has counted, the grace period is
-    /// over: a success ended it, or the failure came after it.
+    /// Restores the state of a check for an adopted task. If any probe has counted, the grace
+    /// period is over: either a success ended it, or the failure came after it.
     pub fn resumed(alive: Option<bool>, consecutive_failures: u32) -> Self {
         Self { alive, consecutive_failures, had_success: alive.is_some() }
     }
@@ -37,15 +37,15 @@ impl CheckHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealthUpdate {
     pub health: CheckHealth,
-    /// The task has failed once more than the check allows: stop it.
+    /// Whether the task has exceeded the allowed number of failures and must be killed.
     pub kill: bool,
 }
 
-/// Count one probe of a task that has been running for `running_ms` milliseconds.
+/// Records a probe result for a task that has been running for `running_ms` milliseconds.
 ///
-/// A failure before the first success and within the grace period is not counted. The task is to
-/// be killed by the failure that comes after `max_consecutive_failures` recorded ones, which is
-/// how Marathon counts: one more than the name says.
+/// Failures within the grace period and before the first success are not counted. As in Marathon,
+/// the task is killed on failure number `max_consecutive_failures + 1`, one later than the name
+/// suggests.
 pub fn observe(
     health: CheckHealth,
     check: &HealthCheck,
@@ -71,8 +71,8 @@ pub fn observe(
     }
 }
 
-/// The health of a task from all of its checks: unhealthy if one is, healthy if all are, else
-/// unknown.
+/// Combines a task's checks: unhealthy if any check is unhealthy, healthy if all are healthy, and
+/// unknown otherwise.
 pub fn overall(checks: &[CheckHealth]) -> Option<bool> {
     if checks.iter().any(|c| c.alive == Some(false)) {
         return Some(false);
@@ -102,7 +102,8 @@ mod tests {
         }
     }
 
-    /// Runs probes `(running_ms, probed)`; gives `(alive, consecutive failures, kill)` of each.
+    /// Applies the probes `(running_ms, probed)` and returns `(alive, consecutive failures, kill)`
+    /// after each.
     fn run(
         check: &HealthCheck,
         start: CheckHealth,

@@ -16,11 +16,11 @@ pub const LEVEL: u32 = 5;
 pub(crate) const RETAINED_DATA: u32 = 1;
 /// App history is recorded, and determines the rollback target.
 pub(crate) const HISTORY: u32 = 1;
-/// New instances without checks count as working once they have run for a while.
+/// New instances without checks count as healthy only after a minimum run time.
 pub(crate) const READY_AFTER: u32 = 1;
 /// Agents report their advertised address.
 pub(crate) const REACH: u32 = 1;
-/// A name means one image in the whole cluster.
+/// An image name resolves to the same image across the cluster.
 pub const IMAGE_NAMES: u32 = 1;
 /// Container addresses are unique across agents.
 pub(crate) const SUBNETS: u32 = 1;
@@ -35,18 +35,18 @@ pub const JOBS: u32 = 4;
 /// Retained versions are limited in bytes, group changes refer to stored definitions, long plans
 /// skip empty steps, and `\w` in constraints is ASCII.
 pub const LARGE_INPUT: u32 = 5;
-/// Logins end with a change of the password, and a new login replaces the oldest.
+/// A password change ends the user's login sessions, and a new login replaces the oldest.
 pub const LOGINS: u32 = 5;
 /// The cluster has settings, and records which nodes have dropped out.
 pub const SETTINGS: u32 = 5;
 /// Queued runs follow changes of their job, only a run uses up a repeat, skipped starts are listed,
 /// and a parent's new run cancels its earlier success.
 pub const JOB_QUEUE: u32 = 5;
-/// The label with an app's Compose project changes without new tasks.
+/// Changing an app's Compose project label does not restart its tasks.
 pub(crate) const PROJECT_LABEL: u32 = 5;
 
-/// Every master supports this level from now on. A level is never lowered: a master without it
-/// could not read the log.
+/// Records that every master supports `level`. The level is never lowered, because a master without
+/// it could not read the log.
 pub(crate) fn raise(state: &mut State, level: u32) -> Result<Vec<Event>, Rejection> {
     let before = state.level;
     state.level = before.max(level);

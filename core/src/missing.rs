@@ -14,8 +14,8 @@ pub(crate) fn current(state: &State, record: &AppRecord) -> (Time, u32) {
     (app.version, wanted)
 }
 
-/// Which parked instances of a version would be reused with their data, and how many new ones would
-/// be added besides, if `asked` instances were requested to reach `wanted`.
+/// Handles a request for `asked` instances of a version whose desired count is `wanted`. Returns
+/// the instances that would be reused with their data, and the number of new instances to add.
 pub(crate) fn addable(
     state: &State,
     record: &AppRecord,
@@ -44,7 +44,7 @@ pub(crate) fn addable(
     (woken, fresh)
 }
 
-/// How many instances of an app's current version would be added now.
+/// Returns how many instances of an app's current version would be added now.
 pub(crate) fn addable_current(state: &State, app_id: &AppId) -> u32 {
     let Some(record) = state.apps.get(app_id) else { return 0 };
     count(state, record, current(state, record))
@@ -63,8 +63,8 @@ fn count(state: &State, record: &AppRecord, (version, wanted): (Time, u32)) -> u
     u32::try_from(woken.len() + fresh).unwrap_or(wanted)
 }
 
-/// Parked instances whose volumes an app can use again, at most `count`: first those whose agent is
-/// reachable, among them the last ones parked, because their data is the latest.
+/// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
+/// agents come first, and among them the most recently parked, because their data is newest.
 fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     let fits = |r: &Reservation| r.fits(app);
     let here = |i: &Instance| {
@@ -77,9 +77,9 @@ fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     parked.into_iter().take(count).map(|i| i.id.clone()).collect()
 }
 
-/// How many entirely new instances an app may get. An app with volumes has at most `most` in all:
-/// instances that are still stopping will be reused once they have stopped. Instances of another
-/// version that runs without volumes do not count.
+/// Returns how many entirely new instances an app may get. An app with volumes has at most `most`
+/// instances in total, including stopping instances, which are reused once they have stopped.
+/// Instances of a version without volumes do not count.
 fn fresh_room(state: &State, app: &App, most: u32) -> usize {
     if !app.is_resident() {
         return usize::MAX;

@@ -1,11 +1,12 @@
-//! Patterns of constraints, with Java's syntax: with look-around, back-references, possessive
-//! quantifiers and `\Q...\E`.
+//! Regular expressions for constraints, in Java syntax, including lookaround, backreferences,
+//! possessive quantifiers and `\Q...\E`.
 
 use fancy_regex::{Regex, RegexBuilder};
 
-/// Largest number of steps for one match: users write the patterns, and every placement runs them.
+/// Maximum number of backtracking steps per match. Patterns are user-supplied and run on every
+/// placement.
 const STEPS_MAX: usize = 100_000;
-/// Bytes that the parts without look-around may use when compiled.
+/// Maximum compiled size of the parts without lookaround.
 const BYTES_MAX: usize = 256 * 1024;
 /// The error for a valid pattern that exceeds [`BYTES_MAX`].
 pub(crate) const TOO_LARGE: &str = "the pattern is too large; use fewer or shorter repetitions";
@@ -15,15 +16,15 @@ pub(crate) const TOO_LARGE: &str = "the pattern is too large; use fewer or short
 pub struct Pattern(Regex);
 
 impl Pattern {
-    /// Compile a pattern.
+    /// Compiles a pattern.
     ///
     /// # Errors
-    /// Why the pattern is invalid, in one line.
+    /// Returns a one-line description of why the pattern is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
         compile(&ascii_classes(&without_quotes(pattern))).map(Self)
     }
 
-    /// `None`: the pattern needs too many steps for this value.
+    /// Returns whether the whole value matches, or `None` if the backtracking limit is exceeded.
     pub fn matches(&self, value: &str) -> Option<bool> {
         self.0.is_match(value).ok()
     }
@@ -46,7 +47,8 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     })
 }
 
-/// Replace the classes that are ASCII in Java. Their Unicode forms compile to about 50 kB each.
+/// Rewrites the character classes that are ASCII-only in Java. Their Unicode forms compile to about
+/// 50 kB each.
 fn ascii_classes(pattern: &str) -> String {
     let (mut out, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
@@ -61,7 +63,7 @@ fn ascii_classes(pattern: &str) -> String {
     out
 }
 
-/// Escape the text between `\Q` and `\E`, so that it is matched literally.
+/// Escapes the text between `\Q` and `\E`, so that it is matched literally.
 fn without_quotes(pattern: &str) -> String {
     let mut out = String::new();
     let mut rest = pattern;

@@ -8,8 +8,8 @@ use crate::scheduler;
 use std::collections::BTreeMap;
 
 impl State {
-    /// For each instance of another configuration: whether it can be resized to the present size on
-    /// its agent. All that can also fit together.
+    /// Returns, for each outdated instance, whether it can be resized in place to the app's current
+    /// size. The resizable instances also fit if all of them are resized.
     pub fn resizable(&self, app_id: &AppId) -> Vec<(InstanceId, Result<(), Unresizable>)> {
         let Some(record) = self.apps.get(app_id) else { return Vec::new() };
         let app = &record.app;
@@ -64,7 +64,7 @@ impl State {
         Ok(())
     }
 
-    /// The places of an app's tasks that count as tasks of its present configuration.
+    /// Returns the placements of the tasks that have the app's current configuration.
     fn placed_under(&self, app: &App) -> Vec<TaskPlace> {
         let current = |i: &&Instance| self.is_current(i);
         let tasks = self.instances_of(&app.id).filter(current).filter_map(|i| i.task.as_ref());

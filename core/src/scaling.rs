@@ -43,13 +43,13 @@ pub struct Metric {
 pub enum Measure {
     /// Requests per second.
     Rate,
-    /// Requests at the same time.
+    /// Concurrent requests.
     Concurrency,
     /// Mean response time in milliseconds.
     Latency,
-    /// Percent of the `cpus` of an instance.
+    /// CPU utilization, as a percentage of an instance's `cpus`.
     Cpu,
-    /// Percent of the `mem` of an instance.
+    /// Memory utilization, as a percentage of an instance's `mem`.
     Memory,
 }
 
@@ -61,12 +61,12 @@ pub struct Load {
     pub latency_ms: f64,
     pub cpu_percent: f64,
     pub memory_percent: f64,
-    /// The app's own metric, of all instances together.
+    /// The app's custom metric, aggregated over all instances.
     pub metric: f64,
     /// Whether requests or connections were active, started, or may be waiting for a starting
     /// instance. Tracked for apps that can scale to zero.
     pub busy: bool,
-    /// Instances that run.
+    /// The number of running instances.
     pub running: u32,
     /// Whether every node reported. Otherwise the real load may be higher.
     pub complete: bool,
@@ -79,7 +79,7 @@ pub struct ScaleDecision {
     pub reason: String,
 }
 
-/// The loads of the last minute, each as the number of instances that it would keep busy.
+/// The load samples of the last minute, each expressed as the number of instances that it needs.
 #[derive(Clone, Debug, Default)]
 pub struct LoadHistory {
     samples: VecDeque<LoadSample>,
@@ -110,7 +110,7 @@ impl LoadHistory {
         // An app that reports pending work, such as a queue, is not idle even without requests.
         let is_quiet = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
         self.quiet_since = self.quiet_since.filter(|_| is_quiet).or(is_quiet.then_some(now));
-        // An app that a user stopped must not start by itself.
+        // An app that a user stopped must not be started automatically.
         if instances == 0 {
             return None;
         }
@@ -145,7 +145,7 @@ impl LoadHistory {
         }
     }
 
-    /// The need, if it is more than so many instances should carry.
+    /// Returns the needed instance count if the load exceeds what `instances` should handle.
     fn rising(&self, instances: u32) -> Option<f64> {
         let (last, before) = (self.samples.back()?, self.samples.iter().nth_back(1));
         let limit = f64::from(instances) * SURGE;
@@ -155,7 +155,8 @@ impl LoadHistory {
         (last.average > f64::from(instances) * TOLERANCE).then_some(last.average)
     }
 
-    /// The highest need of the last minute, if all of it is known.
+    /// Returns the peak needed instance count of the last minute, if the samples for that minute
+    /// are complete.
     fn peak_need(&self, now: Time) -> Option<f64> {
         let known = now.since_ms(self.samples.front()?.at) >= SCALE_DOWN_WINDOW_MS;
         let complete = known && self.samples.iter().all(|seen| seen.complete);
@@ -169,7 +170,7 @@ impl LoadHistory {
 }
 
 fn count(need: f64) -> u32 {
-    // Limited to what the type holds.
+    // The cast saturates.
     need.ceil() as u32
 }
 
@@ -300,12 +301,12 @@ mod tests {
     #[test]
     fn a_slow_wave_does_not_make_it_flap() {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
-        // Ten minutes for each wave, an hour.
+        // One hour of load with a ten-minute period.
         world.rate(3600, |second| 250.0 + 200.0 * (second / 600.0 * std::f64::consts::TAU).sin());
         let turns =
             world.changes.windows(3).filter(|of| (of[0].1 < of[1].1) != (of[1].1 < of[2].1));
         assert!(turns.count() <= 12, "{:?}", world.changes);
-        // Noise around the limit of what two instances should carry.
+        // The load fluctuates around the capacity of two instances.
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.rate(3600, |second| if (second as u64).is_multiple_of(3) { 235.0 } else { 185.0 });
         assert!(world.changes.len() <= 2, "{:?}", world.changes);

@@ -1,10 +1,10 @@
-//! Which definitions refer to a secret.
+//! Finds the definitions that reference a secret.
 
 use crate::labels::LABEL_CERTIFICATE;
 use crate::model::{App, AppId, JobName, State};
 
 impl State {
-    /// The apps and pods, and the jobs, whose definitions use a secret.
+    /// Returns the apps (including pods) and the jobs that use a secret.
     pub fn secret_users(&self, name: &str) -> (Vec<&AppId>, Vec<&JobName>) {
         let uses = |app: &App| {
             app.task_secrets().iter().any(|secret| secret.source == name)

@@ -1,7 +1,8 @@
-//! Builds an agent's assignment from an app and an instance: environment and task specification.
+//! Builds an agent's assignment from an app and an instance: the environment and the task
+//! specification.
 //!
-//! This module translates an app's definition into one task. It never uses an agent's own settings:
-//! the agent adds what only it knows (`MESOS_SANDBOX`).
+//! This module never uses an agent's local settings. The agent adds the values that only it knows,
+//! such as `MESOS_SANDBOX`.
 
 mod job;
 mod pod;
@@ -18,20 +19,21 @@ use std::collections::BTreeMap;
 pub const KILL_GRACE_DEFAULT_MS: u64 = 3000;
 /// The variable that tells a task whether its group enforces its role.
 const ENFORCES_ROLE: &str = "MARATHON_APP_ENFORCE_GROUP_ROLE";
-/// First port for containers whose mappings accept any port and have no host port.
+/// The first container port used for mappings that have neither a fixed container port nor a host
+/// port.
 const ANY_PORT_BEGIN: u16 = 31_000;
-/// Labels with a longer key than this many characters do not reach the environment (Marathon).
+/// Labels whose key has more characters than this are omitted from the environment, as in Marathon.
 const LABEL_KEY_CHARS_MAX: usize = 492;
-/// The same for values.
+/// Labels whose value has more characters than this are omitted too.
 const LABEL_VALUE_CHARS_MAX: usize = 511;
 /// The variable that lists the names of an app's labels.
 const LABEL_LIST: &str = "MARATHON_APP_LABELS";
-/// Longest argument, or variable with its name, that Linux accepts with 4 KiB pages.
+/// The maximum length of an argument or a `NAME=value` string that Linux accepts with 4 KiB pages.
 pub(crate) const EXEC_STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 
-/// Build a task's environment, by name: Marathon's variables (section 6.1 of its contract), then
-/// the user's, which override them. Secrets are left out ([`App::task_secrets`] has them): their
-/// values are not known here.
+/// Builds a task's environment, sorted by name. User variables override Marathon's (section 6.1 of
+/// its contract). Secrets are omitted because their values are not known here; see
+/// [`App::task_secrets`].
 pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, String)> {
     if let Some(run) = instance.owner.run() {
         return job::environment(run, instance, task);
@@ -67,7 +69,7 @@ fn common(app: &App, task: &Task, id: &TaskId) -> BTreeMap<String, String> {
         (ENFORCES_ROLE.into(), "FALSE".into()),
     ]);
     let labels = label_variables(&app.labels);
-    // The list is cut off where the task could not start with it.
+    // Truncate the list at the length beyond which the task could not start.
     let mut bytes = LABEL_LIST.len();
     let names = labels.iter().map(|(name, _)| name.as_str()).take_while(|name| {
         bytes += name.len() + 1;
@@ -117,7 +119,7 @@ fn port_variables(app: &App, task: &Task) -> Vec<(String, String)> {
     variables
 }
 
-/// A port that an app defines, as it is in one of its tasks.
+/// An app's port as allocated to one of its tasks.
 struct TaskPort<'a> {
     name: Option<&'a str>,
     /// The number in the definition: a host port, or the container's own port; 0 = any.
@@ -155,12 +157,13 @@ fn ports<'a>(app: &'a App, task: &Task) -> Vec<TaskPort<'a>> {
         let (name, requested) = (mapping.name.as_deref(), mapping.container_port);
         TaskPort { name, requested, host, inside }
     };
-    // No other program listens in a container, so any number is free if none is requested.
+    // Nothing else listens in a container's network namespace, so any port is free if none is
+    // requested.
     (ANY_PORT_BEGIN..).zip(app.port_mappings()).map(of).collect()
 }
 
-/// Each readiness check with the port that its name stands for; a check with an unknown name (which
-/// validation refuses) would never succeed and is left out.
+/// Resolves each readiness check's port name. A check with an unknown name (which validation
+/// rejects) could never succeed and is omitted.
 fn readiness(app: &App, task: &Task) -> Vec<ReadinessProbe> {
     let ports = ports(app, task);
     let probe = |check: &ReadinessCheck| {
@@ -170,7 +173,7 @@ fn readiness(app: &App, task: &Task) -> Vec<ReadinessProbe> {
     app.readiness_checks.iter().filter_map(probe).collect()
 }
 
-/// Labels as environment names with their values.
+/// Converts labels to environment variable names and values.
 fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     labels
         .iter()
@@ -182,7 +185,7 @@ fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Upper case, with each run of other characters as one `_`.
+/// Converts a key to upper case and replaces each run of invalid characters with one `_`.
 fn variable_name(key: &str) -> String {
     let mut name = String::new();
     let mut replaced = false;
@@ -198,7 +201,7 @@ fn variable_name(key: &str) -> String {
     name
 }
 
-/// `value / unit` as Marathon prints its numbers: `0.1`, `128.0`. Up to six decimals, which is more
+/// Formats `value / unit` as Marathon does: `0.1`, `128.0`. Uses up to six decimals, which is more
 /// precise than any requested amount.
 fn decimal(value: u64, unit: u64) -> String {
     let millionths = (u128::from(value) * 1_000_000 + u128::from(unit) / 2) / u128::from(unit);
@@ -207,8 +210,8 @@ fn decimal(value: u64, unit: u64) -> String {
     format!("{}.{}", millionths / 1_000_000, if kept.is_empty() { "0" } else { kept })
 }
 
-/// Build the assignment of an instance; `None` without a task. `app` is the definition from
-/// [`State::assigned_app`].
+/// Builds an instance's assignment, or returns `None` if it has no task. `app` is the definition
+/// from [`State::assigned_app`].
 pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
     let task = instance.task.as_ref()?;
     Some(Assignment {
@@ -246,17 +249,17 @@ fn enforces_role(state: &State, app_id: &AppId) -> bool {
     record.and_then(|group| group.enforce_role).unwrap_or(false)
 }
 
-/// The docker option that gives `/dev/shm` the size of `linuxInfo`.
+/// Returns the Docker option that sets `/dev/shm` to the size in `linuxInfo`.
 fn shared_memory(info: Option<&LinuxInfo>) -> Option<(String, String)> {
     let mib = info?.ipc.as_ref()?.shm_size_mib?;
     Some(("shm-size".into(), format!("{mib}m")))
 }
 
-/// An app's docker options, with the size of `/dev/shm` that `linuxInfo` gives.
+/// Returns an app's Docker options plus the `/dev/shm` size from `linuxInfo`.
 fn with_shared_memory(given: &[(String, String)], app: &App) -> Vec<(String, String)> {
     let info = app.container.as_ref().and_then(|container| container.linux_info.as_ref());
     let size = shared_memory(info);
-    // An option that the app gives comes later and overrides this one.
+    // The app's own options come later, so they override this size.
     size.into_iter().chain(given.iter().cloned()).collect()
 }
 
@@ -307,7 +310,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
     }
 }
 
-/// Each device that the app asks for, with the device that the task holds for it.
+/// Pairs each device that the app requests with the device allocated to the task.
 fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
     let told = |(wanted, held): (DeviceRequest, &HeldDevice)| TaskDevice {
         id: wanted.id,

@@ -5,18 +5,18 @@ use std::borrow::Cow;
 
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Bytes that are not text.
+/// The error for a file that cannot be decoded as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     #[error("line {line} is neither UTF-8 nor UTF-16: save the file as UTF-8")]
     Encoding { line: usize },
 }
 
-/// The text of a file with settings or definitions. Special spaces outside quotes become plain
-/// spaces; inside quotes the text stays unchanged.
+/// Decodes a settings or definition file. Special spaces outside quotes become plain spaces; quoted
+/// text is unchanged.
 ///
 /// # Errors
-/// The encoding is neither UTF-8 nor UTF-16; the error says in which line.
+/// The encoding is neither UTF-8 nor UTF-16. The error gives the line number.
 pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     Ok(match decode(bytes)? {
         Cow::Borrowed(text) if !text.contains(is_special_space) => Cow::Borrowed(text),
@@ -30,7 +30,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, little),
         [0xfe, 0xff, rest @ ..] => utf16(rest, big),
-        // Without a byte-order mark: such files begin with an ASCII character.
+        // UTF-16 without a byte-order mark is detected by its leading ASCII character.
         [0, second, ..] if *second != 0 => utf16(bytes, big),
         [first, 0, ..] if *first != 0 => utf16(bytes, little),
         _ => {

@@ -1,4 +1,4 @@
-//! The tasks left on a drained agent, and what each task waits for.
+//! Lists the tasks that remain on a draining agent, and why each has not left yet.
 
 use super::instance_sets::InstanceSets;
 use super::migration::plan_migration;
@@ -15,24 +15,25 @@ pub struct RemainingTask<'a> {
     pub stay: DrainStatus,
 }
 
-/// Why a task is still there.
+/// The reason why a task is still on the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrainStatus {
     /// The agent is not draining.
     NotDraining,
-    /// It is being stopped.
+    /// The task is being stopped.
     Stopping,
     /// The task migrates as soon as its app's bounds allow.
     Migrating,
-    /// The agent is unreachable. The app's `unreachableStrategy` says when the task is lost.
+    /// The agent is unreachable. The app's `unreachableStrategy` determines when the task counts as
+    /// lost.
     Unreachable,
     /// The task is a job run, which is left to finish.
     Run,
-    /// Its data is on this agent.
+    /// The task's persistent data is on this agent.
     Data,
-    /// Its device is on this agent: the task moves when the device is plugged in elsewhere.
+    /// The task uses a device on this agent, and migrates once the device is plugged in elsewhere.
     Device,
-    /// Its app is being changed; it moves after that.
+    /// The task migrates after these deployments of its app finish.
     Deployments(Vec<DeploymentId>),
     /// For each other agent, the reasons why the task does not fit there.
     NoCapacity(Vec<(AgentId, Vec<Reason>)>),

@@ -11,7 +11,7 @@ pub fn expired(state: &State, now: Time) -> Vec<Command> {
     ids.chunks(INSTANCES_PER_COMMAND_MAX).map(|ids| Command::Wipe { ids: ids.to_vec() }).collect()
 }
 
-/// When data expires next.
+/// Returns the next time at which retained data expires.
 pub fn next_expiry(state: &State) -> Option<Time> {
     state.kept.values().map(|data| data.expires_at()).min()
 }

@@ -8,17 +8,17 @@ use crate::model::{App, AppId, Goal, Instance, InstanceId, State, Time};
 pub(super) struct InstanceSets<'a> {
     /// The current definition; `None` while the app is being removed.
     pub app: Option<&'a App>,
-    /// Goal Running, of the current configuration.
+    /// Instances with goal `Running` and the current configuration.
     pub new: Vec<&'a Instance>,
-    /// Goal Running, of another configuration.
+    /// Instances with goal `Running` and a different configuration.
     pub old: Vec<&'a Instance>,
-    /// How many are stopping and not yet gone or parked.
+    /// The number of instances that are stopping and not yet removed or parked.
     pub stopping: u32,
     /// Whether a stopping instance is misplaced, which is usually why it is being stopped.
     pub leaving: bool,
-    /// Goal Running, but unreachable for so long that they do not count.
+    /// Instances with goal `Running` that have been unreachable for too long to count.
     inactive: Vec<&'a Instance>,
-    /// Stopped and kept with their volumes.
+    /// Stopped instances that are retained with their volumes.
     parked: Vec<&'a Instance>,
     /// Instances of `new` and `old` that are serving, regardless of size.
     serving: Vec<&'a InstanceId>,
@@ -74,9 +74,9 @@ impl<'a> InstanceSets<'a> {
         self.serves(&instance.id) && !resizing
     }
 
-    /// Whether the instance is one of `new`.
+    /// Returns whether the instance is in `new`.
     pub fn is_new(&self, instance: &Instance) -> bool {
-        // Both are in the order of ids, as the state is.
+        // `new` is sorted by id, like the state's instances.
         self.new.binary_search_by(|new| new.id.cmp(&instance.id)).is_ok()
     }
 
@@ -85,12 +85,12 @@ impl<'a> InstanceSets<'a> {
         self.serving.binary_search(&id).is_ok()
     }
 
-    /// Instances of `new` that are ready.
+    /// Counts the ready instances in `new`.
     pub fn new_ready_count(&self) -> u32 {
         self.count_ready(&self.new)
     }
 
-    /// Instances of `new` that have run well for long enough by `now`.
+    /// Counts the instances in `new` that have been ready for long enough at `now`.
     pub fn proven_count(&self, state: &State, now: Time) -> u32 {
         let Some(app) = self.app else { return self.new_ready_count() };
         let proven = |i: &&&Instance| {
@@ -100,12 +100,12 @@ impl<'a> InstanceSets<'a> {
         u32::try_from(self.new.iter().filter(proven).count()).unwrap_or(u32::MAX)
     }
 
-    /// Instances of goal Running that are ready.
+    /// Counts the ready instances with goal `Running`.
     pub fn ready_count(&self) -> u32 {
         self.new_ready_count() + self.count_ready(&self.old)
     }
 
-    /// How many of these are ready.
+    /// Counts the ready instances among `instances`.
     pub fn count_ready(&self, instances: &[&Instance]) -> u32 {
         let ready = instances.iter().filter(|i| self.is_ready(i)).count();
         u32::try_from(ready).unwrap_or(u32::MAX)
@@ -116,14 +116,14 @@ impl<'a> InstanceSets<'a> {
         count(&self.serving)
     }
 
-    /// Instances of goal Running.
+    /// Counts the instances with goal `Running`.
     pub fn desired_count(&self) -> u32 {
         count(&self.new) + count(&self.old)
     }
 
-    /// Stop all instances and keep none; done when none are left.
+    /// Returns the moves that stop all instances. They are done when no instance is left.
     pub fn stop_all(&self) -> Moves {
-        // While the app exists, its parked instances stay.
+        // Parked instances are retained as long as the app exists.
         let parked = if self.app.is_none() { self.parked.as_slice() } else { &[] };
         let all = self.new.iter().chain(&self.old).chain(&self.inactive).chain(parked);
         Moves {

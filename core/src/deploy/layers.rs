@@ -1,9 +1,9 @@
-//! The order in which apps are deployed, from their dependencies.
+//! Orders apps for deployment by their dependencies.
 //!
-//! A group's dependency applies to every app in the group, and a dependency on a group means every
-//! app of that group. Listed app by app, two groups of a thousand apps would give a million pairs,
-//! so the groups are nodes of the graph: [`Node::Whole`] is reached once all apps of a group are,
-//! [`Node::Gate`] once everything that a group depends on is.
+//! A group's dependency applies to every app in the group, and a dependency on a group covers every
+//! app of that group. With app-to-app edges, two groups of a thousand apps would need a million
+//! edges, so groups are graph nodes too: [`Node::Whole`] is resolved once all apps of a group are,
+//! and [`Node::Gate`] once all dependencies of a group are.
 
 use crate::model::{AppId, Group, GroupId};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl<'a> Graph<'a> {
         for id in group.apps.keys() {
             let app = Node::App(id.as_str());
             for around in GroupId::ancestors(id.as_str()) {
-                // A group is a node only if something names it.
+                // A group has a graph node only if it takes part in a dependency.
                 if graph.nodes.contains_key(&Node::Gate(around)) {
                     graph.edge(app, Node::Gate(around));
                 }
@@ -76,8 +76,8 @@ impl<'a> Graph<'a> {
     }
 }
 
-/// The length of the chain of dependencies below each app. Computed from the leaves, not by
-/// recursion: a chain may be as long as the number of apps. Apps of a cycle come last.
+/// Returns the length of each app's longest dependency chain. The graph is walked iteratively from
+/// the leaves, because a chain may be as long as the number of apps. Apps in a cycle come last.
 pub(super) fn layers(group: &Group) -> Layers<'_> {
     let Graph { mut nodes, dependants } = Graph::of(group);
     let mut ready: Vec<Node<'_>> =
@@ -113,7 +113,7 @@ pub(super) fn layers(group: &Group) -> Layers<'_> {
     Layers { of, cyclic: reached < nodes.len() }
 }
 
-/// Whether an app depends on itself, directly or through others.
+/// Returns whether any app depends on itself, directly or transitively.
 pub fn is_cyclic(group: &Group) -> bool {
     layers(group).cyclic
 }
@@ -138,7 +138,8 @@ mod tests {
         all
     }
 
-    /// Apps with their dependencies, groups with theirs, the layers in the order of the apps.
+    /// Apps with dependencies, groups with dependencies, the expected layer of each app, and
+    /// whether the graph is cyclic.
     type Row<'a> =
         (&'a [(&'a str, &'a [&'a str])], &'a [(&'a str, &'a [&'a str])], &'a [usize], bool);
 
@@ -160,7 +161,7 @@ mod tests {
                 &[0, 0, 1],
                 false,
             ),
-            // Through a group between two others.
+            // Dependencies are transitive across groups.
             (
                 &[("/a/x", &[]), ("/b/x", &[]), ("/c/x", &[])],
                 &[("/c", &["/b"]), ("/b", &["/a"])],

@@ -13,24 +13,24 @@ use crate::model::{AgentId, App, Instance, InstanceId, PPM, State};
 use crate::scheduler::{CapacityPlan, Reason};
 use std::collections::BTreeSet;
 
-/// Why tasks move.
+/// The reason for a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// Their agent is drained, or does not suit their app any more.
+    /// The agent is draining, or is no longer suitable for the app.
     Misplaced,
     /// Another agent has more free capacity. The current placement is valid, so the move must not
     /// reduce the number of ready tasks.
     Rebalance,
 }
 
-/// Tasks of an app that move now.
+/// The tasks of an app that migrate now.
 pub(super) struct Migration<'a> {
     pub going: Vec<&'a Instance>,
     /// Tasks that should move but fit nowhere else.
     pub staying: Vec<&'a Instance>,
-    /// Why they fit nowhere else, for each agent.
+    /// For each agent, the reasons why those tasks do not fit there.
     pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
-    /// All instances of the app that count.
+    /// All active instances of the app.
     all: Vec<&'a Instance>,
     cause: Cause,
 }
@@ -53,21 +53,23 @@ pub(super) fn plan_migration<'a>(
     let all: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
     let tasks = all.iter().filter(|i| i.task.is_some()).count();
     let good = u32::try_from(tasks - wanted.len()).unwrap_or(u32::MAX);
-    // The plan already counts the room for waiting instances, and for those that are still missing.
+    // The plan already reserves capacity for pending instances and for instances that are still
+    // missing.
     let have = count(&all);
     let waiting = have.saturating_sub(good.saturating_add(count(&wanted)));
     let asked = waiting.saturating_add(app.instances.saturating_sub(have));
     let more = app.instances.saturating_sub(good.saturating_add(asked)).min(count(&wanted));
     let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, more);
-    // Nothing is stopped or added for a task that fits nowhere else: a misplaced task is better
-    // than none. As many stay as the app needs in addition to its well-placed and migrated tasks.
+    // A task that fits nowhere else is neither stopped nor replaced, because a misplaced task is
+    // better than none. Enough of them stay to reach the app's count together with its well-placed
+    // and migrated tasks.
     let stay = app.instances.saturating_sub(good.saturating_add(promise.landing));
     wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
     Some(Migration { going: wanted, staying, in_the_way: promise.blockers, all, cause })
 }
 
-/// The tasks that should move next, and why.
+/// Returns the tasks that should migrate next, and the reason.
 fn migration_candidates<'a>(
     state: &State,
     sets: &InstanceSets<'a>,
@@ -96,7 +98,8 @@ fn migration_candidates<'a>(
     }
 }
 
-/// The next starts and stops that move tasks; `None` when no task needs to, or can, move now.
+/// Returns the next starts and stops of a migration, or `None` if no task needs to or can migrate
+/// now.
 pub(super) fn moves<'a>(
     state: &'a State,
     app: &'a App,
@@ -115,7 +118,7 @@ pub(super) fn moves<'a>(
     Some(match movers.cause {
         Cause::Misplaced => restart::moves(app, &moving, moving.new_ready_count()),
         Cause::Rebalance => {
-            // All instances are kept working, even if the app allows fewer.
+            // Rebalancing keeps all instances healthy, even if the upgrade strategy allows fewer.
             let mut all = app.clone();
             all.upgrade.min_health_ppm = PPM;
             restart::moves(&all, &moving, moving.new_ready_count())
@@ -123,7 +126,7 @@ pub(super) fn moves<'a>(
     })
 }
 
-/// Whether an app may have one instance more than its count for a while.
+/// Returns whether an app may temporarily exceed its instance count.
 pub(super) fn allows_surge(app: &App) -> bool {
     Bounds::of(app).max_capacity > app.instances
 }

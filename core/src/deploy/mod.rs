@@ -1,4 +1,5 @@
-//! Deployments: the steps of a change ([`plan`]), and the next commands ([`advance`], [`reconcile`]).
+//! Plans the steps of a deployment ([`plan`]) and computes the next commands ([`advance`],
+//! [`reconcile`]).
 //!
 //! Everything is recomputed from the state on each pass, so notifications carry no data and a new
 //! leader needs no handover. Nothing here modifies the state.
@@ -43,14 +44,14 @@ use crate::model::{ActionKind, AppId, Deployment, DeploymentAction, InstanceId, 
 use instance_sets::InstanceSets;
 use std::collections::BTreeSet;
 
-/// Largest number of instances in one command: a log entry must fit into one stored value.
+/// Maximum number of instances per command, because a log entry must fit into one stored value.
 pub const INSTANCES_PER_COMMAND_MAX: usize = 200;
 
-/// Instances that one app gets in one pass: a mistyped count of millions must not become one
-/// command that fills the memory. The next pass adds more.
+/// Maximum number of instances added to an app in one pass, so that a mistyped count of millions
+/// cannot exhaust memory. The next pass adds more.
 pub const INSTANCES_ADDED_MAX: u32 = 1000;
 
-/// The source of new ids: random at the leader, a counter in tests.
+/// A source of new ids: random on the leader, a counter in tests.
 pub trait IdSource {
     /// Returns a new UUID.
     fn uuid(&mut self) -> String;
@@ -63,14 +64,14 @@ pub struct Advance {
     pub status: Status,
 }
 
-/// The progress of the present step.
+/// The progress of the current step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// There are commands to propose.
     Acting,
     /// Nothing to do until something changes in the cluster.
     Waiting,
-    /// The step is complete; the command moves to the next, or ends the deployment.
+    /// The step is complete. The command starts the next step or finishes the deployment.
     StepDone,
 }
 
@@ -86,10 +87,10 @@ struct Moves {
     done: bool,
 }
 
-/// Compute the next commands of a deployment.
+/// Computes the next commands of a deployment.
 ///
-/// Called again after its commands were applied and before anything else changed, it returns no new
-/// commands. Only the test whether an instance has worked for long enough depends on `now`.
+/// If it is called again after its commands were applied and nothing else has changed, it returns
+/// no new commands. `now` is used only to check whether an instance has been ready for long enough.
 pub fn advance(
     deployment: &Deployment,
     state: &State,
@@ -124,7 +125,7 @@ pub fn advance(
 fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now: Time) -> Moves {
     let sets = InstanceSets::of(state, &action.app_id);
     let Some(record) = state.apps.get(&action.app_id) else {
-        // The app is removed, or will be: all its instances stop.
+        // The app has been or is being removed, so all its instances are stopped.
         return sets.stop_all();
     };
     let app = &record.app;
@@ -155,7 +156,7 @@ fn reconcile_finished(
     ids: &mut dyn IdSource,
 ) -> Vec<Command> {
     let behind = deployment.plan.steps.iter().take(deployment.current_step as usize);
-    // Sets, because a step may hold a thousand apps and this runs at every pass.
+    // A set is used because a step may contain a thousand apps and this runs on every pass.
     let to_come = deployment.plan.steps.iter().skip(deployment.current_step as usize);
     let to_come: BTreeSet<&AppId> = to_come.flat_map(|s| &s.actions).map(|a| &a.app_id).collect();
     let mut commands = Vec::new();
@@ -193,8 +194,8 @@ fn to_commands(
         let count = count.min(INSTANCES_ADDED_MAX);
         (0..count).map(|_| InstanceId::compose(app_id, &ids.uuid())).collect()
     };
-    // Propose only as many as would be added: otherwise the state would not change, and the same
-    // command would be proposed again at once.
+    // Propose only as many instances as the state machine would add. Otherwise the state would not
+    // change, and the same command would be proposed again immediately.
     let add = |count: u32, addable: fn(&State, &AppId) -> u32| match count {
         0 => 0,
         _ => count.min(addable(state, app_id)),

@@ -5,13 +5,13 @@ use crate::model::{ActionKind, App, AppId, DeploymentAction, Group, Plan, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Plan the steps from `original` to `target`: all stops, all starts, then one step for each layer
-/// of dependencies, dependencies first. Without a difference there are no steps.
+/// Plans the steps from `original` to `target`: all stops, all starts, then one step per dependency
+/// layer, dependencies first. The plan is empty if nothing differs.
 pub fn plan(original: &Group, target: &Group) -> Plan {
     plan_with_restarts(original, target, &BTreeSet::new())
 }
 
-/// Plan the steps, with a restart of the apps in `restarts` even if their definition stays.
+/// Like [`plan`], but also restarts the apps in `restarts` even if their definition is unchanged.
 pub fn plan_with_restarts(original: &Group, target: &Group, restarts: &BTreeSet<AppId>) -> Plan {
     let action =
         |kind, app: &App| DeploymentAction { kind, app_id: app.id.clone(), pod: app.is_pod() };

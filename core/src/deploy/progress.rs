@@ -1,4 +1,4 @@
-//! The progress of each app of a deployment, and which of its tasks get requests.
+//! The progress of each app in a deployment, and which of its tasks receive traffic.
 
 use super::instance_sets::{InstanceSets, count};
 use crate::model::{
@@ -9,15 +9,15 @@ use crate::model::{
 /// The deployment stage of an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Its step has not begun.
+    /// The app's step has not started.
     Pending,
     Starting,
     Stopping,
     Scaling,
     Rolling,
-    /// Canaries start.
+    /// The canaries are starting.
     Canary,
-    /// The canaries wait to be promoted or withdrawn.
+    /// The canaries await promotion or withdrawal.
     CanaryWaiting,
     /// The green set is starting.
     Green,
@@ -27,10 +27,10 @@ pub enum Stage {
     Done,
 }
 
-/// One of an app's two versions while the new one replaces the old one.
+/// The progress of the old or the new version of an app during an update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionProgress {
-    /// `None`: there is no such version.
+    /// `None` if there is no such version.
     pub version: Option<Time>,
     /// Desired instances in the current stage; 0 for an old version that is being replaced.
     pub wanted: u32,
@@ -38,7 +38,7 @@ pub struct VersionProgress {
     pub instances: u32,
     /// Ready instances.
     pub ready: u32,
-    /// Whether these instances may get requests to the app.
+    /// Whether these instances may receive the app's traffic.
     pub live: bool,
 }
 
@@ -53,10 +53,10 @@ pub struct Progress<'a> {
     pub rollout: Option<&'a Rollout>,
 }
 
-/// The progress of every app of a deployment, in the order of its steps, each app once.
+/// Returns the progress of each app in a deployment, once per app, in step order.
 pub fn progress<'a>(deployment: &'a Deployment, state: &'a State) -> Vec<Progress<'a>> {
-    // A new app starts in one step and grows in a later one: the action under way counts; before it
-    // begins, the first one to come; after the end, the last one.
+    // A new app is started in one step and scaled in a later step. Use its current action; failing
+    // that, its next action; failing that, its last action.
     let mut all: Vec<(usize, &DeploymentAction)> = Vec::new();
     for (at, step) in deployment.plan.steps.iter().enumerate() {
         for action in &step.actions {
@@ -93,7 +93,7 @@ fn of_app<'a>(
     let mut new = set(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
     new.wanted = held.map_or(wanted, |rollout| rollout.desired_new_instances(wanted));
-    // The green set gets requests once it is promoted, and gets all of them once it is fully ready.
+    // The green set receives traffic once it is promoted, and all traffic once it is fully ready.
     let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
     new.live = !(second && held.is_some());
     old.live = !second || held.is_some() || new.ready < new.wanted;

@@ -21,22 +21,23 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long an agent must be available before tasks move to it, so that a flapping agent gets none
 /// and pending instances get its capacity first.
 pub const REBALANCE_AFTER_MS: u64 = 20_000;
-/// Milliseconds after its arrival in which tasks move onto an agent.
+/// How long after an agent's arrival tasks are rebalanced onto it.
 pub const REBALANCE_FOR_MS: u64 = 900_000;
-/// Milliseconds between the beginnings of two moves, in the whole cluster.
+/// Minimum interval between the starts of two moves, cluster-wide.
 pub const REBALANCE_PAUSE_MS: u64 = 5_000;
-/// Largest number of moves at the same time in the whole cluster; one for each app.
+/// Maximum number of concurrent moves, cluster-wide. Each app has at most one.
 pub const REBALANCE_MOVES_MAX: usize = 2;
 /// A move is cancelled if the new task is not ready within this time.
 pub const REBALANCE_MOVE_TIMEOUT_MS: u64 = 300_000;
-/// How much fuller an agent must be than the agent that a task would move to, in parts per million.
+/// Minimum load difference between the source and the destination agent, in parts per million.
 const LOAD_GAP_PPM: u64 = PPM / 5;
-/// How many more tasks of an app a host must have than the host that a task would move to.
+/// Minimum difference in an app's task count between the source and the destination agent.
 const SPREAD_GAP: u32 = 2;
-/// Largest number of tasks examined for one move.
+/// Maximum number of tasks examined for one move.
 const CANDIDATES_MAX: usize = 64;
 
-/// The next task to move at `now` only to balance the load, if there is one and the budget allows.
+/// Returns the command that starts the next move at `now`, if there is a candidate and the rate
+/// limits allow it.
 pub fn rebalance(state: &State, now: Time) -> Option<Command> {
     let pause =
         state.rebalanced_at > Time(0) && state.rebalanced_at.plus_ms(REBALANCE_PAUSE_MS) > now;
@@ -72,7 +73,8 @@ pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
     chunks.map(|ids| Command::EndRebalance { task_ids: ids.to_vec() }).collect()
 }
 
-/// When to check again although nothing has changed, after `now`.
+/// Returns the next time after `now` at which rebalancing must be rechecked even if the state is
+/// unchanged.
 pub fn next_rebalance(state: &State, now: Time) -> Option<Time> {
     let settled = arrivals(state).map(|(_, since)| since.plus_ms(REBALANCE_AFTER_MS));
     let open = arrivals(state).any(|(_, since)| since.plus_ms(REBALANCE_FOR_MS) > now);
@@ -82,7 +84,7 @@ pub fn next_rebalance(state: &State, now: Time) -> Option<Time> {
     settled.chain(pause).chain(over).filter(|at| *at > now).min()
 }
 
-/// Reachable agents that take tasks, with the time of their arrival.
+/// Returns the reachable, schedulable agents with their arrival times.
 fn arrivals(state: &State) -> impl Iterator<Item = (&AgentId, Time)> {
     let open = |id: &AgentId| {
         state.agents.get(id).is_some_and(|agent| agent.reachable) && !state.is_draining(id)
@@ -90,22 +92,22 @@ fn arrivals(state: &State) -> impl Iterator<Item = (&AgentId, Time)> {
     state.arrived.iter().filter(move |(id, _)| open(id)).map(|(id, since)| (id, *since))
 }
 
-/// The cluster as it will be once all present changes are done.
+/// The cluster as it will be once all changes in progress have completed.
 struct ClusterView<'a> {
     targets: BTreeSet<&'a AgentId>,
     apps: Vec<SettledApp<'a>>,
-    /// How full each reachable agent that takes tasks is, in parts per million.
+    /// The load of each reachable, schedulable agent, in parts per million.
     loads: BTreeMap<&'a AgentId, u64>,
     totals: BTreeMap<&'a AgentId, Resources>,
     plan: CapacityPlan<'a>,
 }
 
-/// An app without any change under way.
+/// An app with no change in progress.
 struct SettledApp<'a> {
     app: &'a App,
-    /// Its instances, in the order in which they would be stopped.
+    /// The app's instances, in the order in which they would be stopped.
     instances: Vec<(&'a Instance, &'a Task)>,
-    /// How many of them are on each agent.
+    /// The number of instances on each agent.
     spread: BTreeMap<&'a AgentId, u32>,
 }
 
@@ -145,8 +147,8 @@ impl<'a> ClusterView<'a> {
         ClusterView { targets, apps, loads, totals, plan }
     }
 
-    /// A task of an app that has two more tasks on the present host than on the host where the task
-    /// would go.
+    /// Finds a task whose app has at least two more tasks on its current agent than on the
+    /// destination.
     fn to_spread(&self) -> Option<TaskId> {
         let gap = |app: &SettledApp<'_>, from: &AgentId| {
             let least = self.targets.iter().map(|to| app.on(to)).min()?;
@@ -168,7 +170,7 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// A task of an agent that is much fuller than the agent where the task would go.
+    /// Finds a task whose agent has a much higher load than the destination.
     fn to_relieve(&self) -> Option<TaskId> {
         let emptiest = self.targets.iter().filter_map(|to| self.loads.get(*to)).min()?;
         let full = |load: &u64| *load >= emptiest.saturating_add(LOAD_GAP_PPM);
@@ -181,7 +183,7 @@ impl<'a> ClusterView<'a> {
         sources.sort_by_key(|(id, load)| (Reverse(*load), *id));
         let mut candidates: Vec<(&SettledApp<'a>, &Instance, &Task)> = Vec::new();
         for (from, _) in &sources {
-            // The largest first, so that few move.
+            // Try the largest tasks first, to minimize the number of moves.
             let mut here: Vec<(&SettledApp<'a>, &Instance, &Task)> = self
                 .apps
                 .iter()
@@ -217,8 +219,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// The app of these sets, if its tasks may move to balance the load and no change of it is under
-/// way.
+/// Returns the app if its tasks may be rebalanced and it has no change in progress.
 fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a>> {
     let app = sets.app?;
     let never = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
@@ -246,7 +247,7 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a
     Some(SettledApp { app, instances, spread })
 }
 
-/// How much of CPU and of memory is taken, as the mean of both, in parts per million.
+/// Returns the mean of CPU and memory utilization, in parts per million.
 fn load(used: &Resources, total: &Resources) -> u64 {
     let share = |used: u64, total: u64| {
         let ppm = u128::from(used) * u128::from(PPM) / u128::from(total.max(1));

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// deployment may await promotion indefinitely.
 pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
     let touched = touched(state);
-    // One pass over all instances finds the few apps that need a closer look.
+    // One pass over all instances finds the few apps that need reconciling.
     let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
     let active = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
     for instance in state.instances.values().filter(active) {
@@ -41,7 +41,7 @@ fn touched(state: &State) -> BTreeSet<&AppId> {
     deployments.flat_map(|d| d.original.apps.keys().chain(d.target.apps.keys())).collect()
 }
 
-/// Deployments that touch an app and have not finished its steps.
+/// Returns the deployments that affect an app and have not finished its steps.
 pub(super) fn held_by<'a>(
     state: &'a State,
     app_id: &'a AppId,

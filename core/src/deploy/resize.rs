@@ -1,13 +1,13 @@
-//! A change of only the size: running tasks are resized in place where possible. The rest of a
-//! Restart action replaces the others.
+//! Resizes running tasks in place when only an app's size has changed. The Restart action then
+//! replaces the tasks that cannot be resized.
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
 use crate::model::{App, InstanceId, State};
 
-/// The next moves of a Restart action that need no new task; `None` when there are none left.
+/// Returns the next in-place resizes of a Restart action, or `None` if there are none left.
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>) -> Option<Moves> {
-    // No room is taken for an instance that will be surplus.
+    // Do not reserve capacity for an instance that will be surplus.
     let missing = app.instances.saturating_sub(count(&sets.new));
     if missing == 0 || sets.old.is_empty() {
         return None;

@@ -1,8 +1,8 @@
 //! Replaces an app's old instances with new ones, within its bounds.
 //!
-//! Marathon keeps counters: it kills an initial batch, then one instance for each new healthy one.
-//! Here the same order follows from the state alone: only as many old instances stay as are needed
-//! to reach the minimum together with the ready new ones.
+//! Marathon uses counters: it kills an initial batch, then one instance for each new healthy
+//! instance. This module derives the same order from the state, by retaining only as many old
+//! instances as are needed to reach the minimum together with the ready new ones.
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
@@ -10,11 +10,12 @@ use super::select::{age_order, is_well_placed};
 use super::upgrade::Bounds;
 use crate::model::{App, Instance, InstanceId};
 
-/// The next moves of a Restart action, where `new_proven` new instances have shown that they work.
+/// Returns the next moves of a Restart action. `new_proven` is the number of new instances that
+/// have been ready for long enough.
 ///
-/// It always comes to an end: when all new instances work and none is stopping, either an old one
-/// is above the minimum and is stopped, or there is room for a new one, because the two bounds are
-/// never equal.
+/// The action always terminates. The two bounds are never equal, so when all new instances are
+/// healthy and none is stopping, either an old instance exceeds the minimum and is stopped, or
+/// there is capacity for a new instance.
 pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Moves {
     let bounds = Bounds::of(app);
     let new = count(&sets.new);
@@ -23,8 +24,8 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
         sets.old.iter().partition(|i| i.task.is_none());
     let stay = bounds.min_healthy.saturating_sub(new_proven);
     let old_surplus = count(&placed).saturating_sub(stay);
-    // More new instances than wanted: an unfinished change was replaced by one with a smaller
-    // count.
+    // There are more new instances than desired if an unfinished deployment was superseded by one
+    // with a lower count.
     let new_surplus = new.saturating_sub(app.instances);
 
     let mut stop: Vec<InstanceId> = waiting.iter().map(|i| i.id.clone()).collect();

@@ -24,7 +24,7 @@ fn active_rollouts<'a>(
     })
 }
 
-/// The phases that new versions have reached and that are not recorded yet.
+/// Returns the phases that rollouts have reached but that are not recorded yet.
 pub(crate) fn review(
     deployment: &Deployment,
     state: &State,
@@ -33,7 +33,7 @@ pub(crate) fn review(
     let next = |(id, rollout, ready): (&AppId, &Rollout, bool)| {
         let phase = match (rollout.phase, ready) {
             (RolloutPhase::Trying, true) => RolloutPhase::Waiting,
-            // An instance failed meanwhile: the version gets the full time again.
+            // An instance has failed in the meantime, so the deadline starts over.
             (RolloutPhase::Waiting, false) => RolloutPhase::Trying,
             (RolloutPhase::Rolling, true) if rollout.deadline.is_some() => RolloutPhase::Proven,
             _ => return None,
@@ -71,7 +71,7 @@ pub fn roll_back_overdue(
     Some(Command::RollBack { id, deployment_id, reason })
 }
 
-/// When the next new instance will have shown that it works, after `now`.
+/// Returns the next time after `now` at which a new instance will have been ready for long enough.
 pub fn next_proven(state: &State, now: Time) -> Option<Time> {
     let actions = state.deployments.values().flat_map(|deployment| deployment.current_actions());
     let restarts = actions.filter(|action| action.kind == ActionKind::Restart);

@@ -6,8 +6,8 @@ use super::select::choose_to_stop;
 use super::upgrade::Bounds;
 use crate::model::{App, State};
 
-/// The next moves of a Scale action. Scaling `up` waits until all instances work; scaling down does
-/// not: it must also be possible for an app whose tasks keep failing.
+/// Returns the next moves of a Scale action. Scaling `up` waits until all instances are ready.
+/// Scaling down does not wait, because it must also work for an app whose tasks keep failing.
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, up: bool) -> Moves {
     let Moves { add, stop, .. } = to_count(state, app, sets);
     let settled = sets.desired_count() == app.instances && sets.stopping == 0;
@@ -16,13 +16,13 @@ pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, up: bool)
     Moves { add, stop, done, ..Moves::default() }
 }
 
-/// Add missing instances or stop surplus ones.
+/// Returns the moves that add missing instances or stop surplus ones.
 pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Moves {
     let have = sets.desired_count();
     let surplus = have.saturating_sub(app.instances);
-    // At most one task at a time: the next one starts only after the last one has ended.
+    // A single-instance app starts its next task only after the previous task has exited.
     let still_there = if app.is_single_instance() { sets.stopping } else { 0 };
-    // While a task moves, the bounds of the app hold: a stopping task counts until it has ended.
+    // The app's bounds apply during a migration, so a stopping task counts until it has exited.
     let room = match sets.leaving {
         false => u32::MAX,
         true => Bounds::of(app).max_capacity.saturating_sub(have.saturating_add(sets.stopping)),

@@ -1,13 +1,17 @@
-//! Which instances are stopped when an app is scaled down (Marathon's contract, section 8).
+//! Selects the instances to stop when an app is scaled down (Marathon's contract, section 8).
 
 use super::instance_sets::InstanceSets;
 use crate::model::{App, Instance, InstanceId, KillSelection, Operator, State, TaskState};
 use crate::scheduler::field_value;
 use std::collections::BTreeMap;
 
-/// Choose `surplus` instances: those without a task first, then unreachable, staging, starting,
-/// running; old configurations before the current; those that may not stay on their agent before
-/// others; then so that the groups of GROUP_BY stay even; then in the order that the app selects.
+/// Selects `surplus` instances to stop, by these criteria in order:
+///
+/// 1. Launch progress: no task, then unreachable, staging, starting and running.
+/// 2. Old configurations before the current one.
+/// 3. Misplaced instances before well-placed ones.
+/// 4. Members of the largest `GROUP_BY` group, so that the groups stay balanced.
+/// 5. The app's `killSelection`.
 pub(super) fn choose_to_stop(
     state: &State,
     app: &App,
@@ -30,7 +34,8 @@ pub(super) fn choose_to_stop(
     chosen
 }
 
-/// The first of the leading `equals` that belongs to the largest group among all.
+/// Among the first `equals` instances in `left`, returns the index of the first whose group is
+/// largest. Group sizes are counted over all of `left`.
 fn of_largest_group(state: &State, field: &str, left: &[&Instance], equals: usize) -> usize {
     let groups: Vec<Option<String>> = left.iter().map(|i| group(state, field, i)).collect();
     let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -61,12 +66,12 @@ fn progress(state: &State, instance: &Instance) -> u8 {
     }
 }
 
-/// Whether an instance may stay on its agent.
+/// Returns whether an instance may stay on its agent.
 pub(super) fn is_well_placed(instance: &Instance) -> bool {
     instance.task.as_ref().is_none_or(|task| task.misplaced.is_none())
 }
 
-/// A sort key: instances that the app's `killSelection` stops first have smaller numbers.
+/// Returns a sort key that is lower for instances that the app's `killSelection` stops first.
 pub(super) fn age_order(app: &App, instance: &Instance) -> u64 {
     let start = instance.task.as_ref().map(|t| t.started_at.unwrap_or(t.staged_at));
     let start = start.unwrap_or(instance.since).0;

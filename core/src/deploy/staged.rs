@@ -25,7 +25,7 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
     let mut stop: Vec<_> = stop_candidates(app, sets, &sets.new, new_surplus).collect();
     stop.extend(stop_candidates(app, sets, &stale, count(&stale)));
     stop.extend(stop_candidates(app, sets, &stable, stable_surplus));
-    // A working instance is stopped only while enough others work.
+    // A serving instance is stopped only while enough others are serving.
     let mut spare = sets.serving_count().saturating_sub(bounds.min_healthy);
     stop.retain(|id| {
         let free = !sets.serves(id) || spare > 0;
@@ -40,8 +40,8 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
     Moves { add, add_stable, stop, ..Moves::default() }
 }
 
-/// The bounds for the larger of the two counts: a change that also scales the app down does so only
-/// once it is promoted.
+/// Returns the bounds for the larger of the old and new instance counts, because a change that also
+/// scales the app down does so only after promotion.
 fn bounds(app: &App, rollout: &Rollout) -> Bounds {
     let instances = app.instances.max(rollout.stable_instances);
     let bounds = Bounds::of(&App { instances, ..app.clone() });

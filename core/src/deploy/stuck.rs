@@ -4,12 +4,12 @@ use super::INSTANCES_PER_COMMAND_MAX;
 use crate::command::Command;
 use crate::model::{Goal, Instance, InstanceId, State, TaskState, Time};
 
-/// Milliseconds that a task may take to start after the last report of its agent. Marathon counts
-/// from the launch; there, the pull of an image that takes longer never finishes.
+/// How long a task may take to start, measured from its agent's last report. Marathon measures from
+/// the launch, so there an image pull that takes longer never completes.
 pub const LAUNCH_TIMEOUT_MS: u64 = 300_000;
 
-/// Stop tasks that are still starting and had no report for too long; their instances are replaced
-/// without a delay, as after every kill.
+/// Returns the commands that stop starting tasks with no report within the launch timeout. As after
+/// any kill, their instances are replaced without a launch delay.
 pub fn stuck(state: &State, now: Time) -> Vec<Command> {
     let late = launching(state).filter(|(_, until)| *until <= now);
     let ids: Vec<InstanceId> = late.map(|(instance, _)| instance.id.clone()).collect();

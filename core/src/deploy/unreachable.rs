@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 ///
 /// An instance is expunged only after it has been replaced: if its agent returns earlier, the task
 /// continues and the replacement is stopped. An instance that must not run twice is expunged first,
-/// but only after the leader has waited out the lease on a monotonic clock. `waited` says for which
-/// agents it has.
+/// but only after the leader has waited out the lease on a monotonic clock. `waited` returns
+/// whether that wait is complete for an agent.
 pub fn unreachable_commands(
     state: &State,
     now: Time,

@@ -1,13 +1,13 @@
-//! The bounds of a rolling change (Marathon's contract, section 8).
+//! The bounds of a rolling update (Marathon's contract, section 8).
 
 use crate::model::{App, LABEL_SINGLE_INSTANCE, PPM};
 
-/// Numbers of instances that limit a rolling change.
+/// The minimum and maximum instance counts during a rolling update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
-    /// No working instance is stopped below this many.
+    /// Healthy instances are never stopped below this count.
     pub min_healthy: u32,
-    /// No instance is added above this many, those that still stop included.
+    /// Instances are never added above this count, which includes stopping instances.
     pub max_capacity: u32,
 }
 
@@ -21,8 +21,8 @@ impl Bounds {
         let bound = app.is_resident() || app.wants_devices();
         let (min_ppm, over_ppm) = match single {
             true => (0, 0),
-            // Data is on one agent: one more instance would have nothing to start from. The same is
-            // true of a device, which has one task at a time.
+            // Persistent data is on one agent, so an extra instance would have no data to start
+            // from. Likewise, a device serves only one task at a time.
             false if bound => (app.upgrade.min_health_ppm.min(PPM), 0),
             false => (app.upgrade.min_health_ppm.min(PPM), app.upgrade.max_over_ppm),
         };

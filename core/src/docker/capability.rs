@@ -63,7 +63,7 @@ pub const CAPABILITIES: [&str; 41] = [
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// Canonical name of a capability: `net_admin` gives `CAP_NET_ADMIN`.
+/// Returns the canonical name of a capability, such as `CAP_NET_ADMIN` for `net_admin`.
 pub(super) fn capability(text: &str) -> Option<String> {
     let upper = text.to_ascii_uppercase();
     let named = match upper.as_str() {

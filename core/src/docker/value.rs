@@ -1,4 +1,4 @@
-//! Values of `docker run` options in the forms that Docker accepts.
+//! Parses the values of `docker run` options in the formats that Docker accepts.
 
 use super::{HOST_GATEWAY, HostDevice, Ulimit};
 use core::str::FromStr;
@@ -21,7 +21,7 @@ const IGNORED_VOLUME_OPTIONS: [&str; 13] = [
     "rw",
 ];
 
-/// `TERM`, `SIGTERM`, `15`, `SIGRTMIN+3`.
+/// Returns whether the text is a signal, such as `TERM`, `SIGTERM`, `15` or `SIGRTMIN+3`.
 pub(super) fn is_signal(text: &str) -> bool {
     const NAMES: [&str; 33] = [
         "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "IOT", "BUS", "FPE", "KILL", "USR1", "SEGV",
@@ -42,7 +42,7 @@ pub(super) fn signed(size: &str) -> Option<i64> {
     bytes(size).and_then(|bytes| i64::try_from(bytes).ok())
 }
 
-/// `/dev/a`, `/dev/a:/dev/b`, `/dev/a:rw`, `/dev/a:/dev/b:r`.
+/// Parses a device mapping: `/dev/a`, `/dev/a:/dev/b`, `/dev/a:rw` or `/dev/a:/dev/b:r`.
 pub(super) fn device(text: &str) -> Option<HostDevice> {
     let access = |text: &str| !text.is_empty() && text.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
@@ -114,7 +114,7 @@ pub(super) fn ulimit(text: &str) -> Option<Ulimit> {
     (soft <= hard).then_some(Ulimit { kind, soft, hard })
 }
 
-/// A size with Docker's units: `64m`, `1.5g`, `512KiB`, `100`, `100b`.
+/// Parses a size in Docker's units, such as `64m`, `1.5g`, `512KiB`, `100` or `100b`.
 pub(super) fn bytes(text: &str) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let lower = lower.strip_suffix('b').unwrap_or(&lower);
@@ -127,7 +127,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     if !digits(whole) || !digits(part) {
         return None;
     }
-    // Further digits are less than a byte.
+    // Further digits amount to about a byte at most.
     let part = &part[..part.len().min(15)];
     let scale = 10u128.pow(u32::try_from(part.len()).ok()?);
     let part = (part.parse::<u128>().ok()? << shift) / scale;

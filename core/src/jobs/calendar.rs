@@ -1,4 +1,5 @@
-//! Due times: ISO 8601 repeats and cron expressions, in time zones with daylight saving.
+//! Computes due times from ISO 8601 repeating intervals and cron expressions, with support for time
+//! zones and daylight saving time.
 
 use crate::model::{Rule, Schedule, Time};
 use chrono::{DateTime, Utc};
@@ -17,7 +18,7 @@ const FIELDS: [&str; 5] =
     ["minute (0-59)", "hour (0-23)", "day (1-31)", "month (1-12)", "weekday (0-7, SUN-SAT)"];
 const SECOND: SignedDuration = SignedDuration::from_secs(1);
 
-/// Why a schedule is refused.
+/// The reason why a schedule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ScheduleError {
     #[error(
@@ -106,7 +107,7 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
         return Err(ScheduleError::Form(text.into()));
     }
     parser.parse(text).map_err(|error| {
-        // The parser does not say which field it means.
+        // The parser's error does not identify the invalid field.
         let is_wrong = |at: &usize| {
             let mut alone = ["*"; FIELDS.len()];
             alone[*at] = fields[*at];
@@ -119,7 +120,7 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     })
 }
 
-/// The length of an ISO 8601 period in milliseconds, if it is the same in every month.
+/// Returns the length of an ISO 8601 period in milliseconds, unless it varies by month.
 pub fn period_ms(text: &str) -> Option<u64> {
     let span: Span = text.parse().ok().filter(|_| text.starts_with(['P', 'p']))?;
     let ms = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis();
@@ -141,7 +142,7 @@ fn read_period(text: &str) -> Result<Span, ScheduleError> {
     Ok(span)
 }
 
-/// A start time, and the zone that it names itself.
+/// Parses a start time and returns it with the UTC offset that it specifies.
 fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), ScheduleError> {
     let refuse = |error: &dyn fmt::Display| ScheduleError::Start {
         text: text.into(),
@@ -158,7 +159,8 @@ fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), Sch
     Ok((Time(ms), offset.map(|offset| offset.to_string()).unwrap_or_default()))
 }
 
-/// Names that Java, and so Chronos, knows besides those of the time zone database.
+/// Time zone aliases that Java, and therefore Chronos, accepts in addition to the time zone
+/// database.
 const JAVA_NAMES: [(&str, &str); 12] = [
     ("PST", "America/Los_Angeles"),
     ("PDT", "America/Los_Angeles"),
@@ -186,7 +188,7 @@ fn find_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     fixed(offset).map(TimeZone::fixed).ok_or_else(|| ScheduleError::Zone(name.into()))
 }
 
-/// `+2`, `+02`, `+0200` or `+02:00`.
+/// Parses a UTC offset: `+2`, `+02`, `+0200` or `+02:00`.
 fn fixed(text: &str) -> Option<Offset> {
     let (sign, digits) = match text.split_at_checked(1)? {
         ("+", digits) => (1, digits),
@@ -206,7 +208,7 @@ fn fixed(text: &str) -> Option<Offset> {
 }
 
 impl Schedule {
-    /// The first due time after `after`; `None` if there is none.
+    /// Returns the first due time after `after`, if any.
     pub fn next_after(&self, after: Time) -> Option<Time> {
         let zone = find_zone(&self.zone).ok()?;
         match &self.rule {
@@ -230,7 +232,7 @@ impl Schedule {
         (next, self.times)
     }
 
-    /// The schedule as Chronos writes it, from its next start on.
+    /// Formats the schedule as Chronos does, beginning at its next start.
     pub fn to_text(&self, next: Option<Time>, left: Option<u32>) -> String {
         match &self.rule {
             Rule::Cron(text) => text.clone(),
@@ -327,18 +329,18 @@ fn next_by_wall_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<
         let is_gap = matches!(found.offset(), AmbiguousOffset::Gap { .. });
         let found = found.compatible().ok()?;
         let found = match is_gap {
-            // The last change up to then is the one that made the gap.
+            // The most recent transition is the one that created the gap.
             true => zone.preceding(found + SECOND).next()?.timestamp(),
             false => found,
         };
-        // An hour may come twice: only its first time counts.
+        // When clocks go back, an hour repeats. Only its first occurrence counts.
         if found > after {
             return Some(found);
         }
     }
 }
 
-/// The next match on a clock without time zones.
+/// Returns the next match in civil time, ignoring time zones.
 fn next_local(cron: &Cron, from: civil::DateTime) -> Option<civil::DateTime> {
     let label = Offset::UTC.to_timestamp(from).ok()?;
     let label: DateTime<Utc> = DateTime::from_timestamp(label.as_second(), 0)?;

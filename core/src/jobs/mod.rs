@@ -10,15 +10,15 @@ use crate::model::{
     ACTIVE_RUNS_MAX, Goal, InstanceId, JobRecord, MissedRunPolicy, Owner, State, Time, Trigger,
 };
 
-/// Largest number of runs in one command: a log entry must fit into one stored value, and changes of the
-/// state wait while the next starts are computed.
+/// Maximum number of runs per command. A log entry must fit into one stored value, and state
+/// changes are blocked while the next starts are computed.
 const RUNS_PER_COMMAND_MAX: usize = 100;
 
 /// The result of one pass over all jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobPass {
     pub commands: Vec<Command>,
-    /// When something is due next, in cluster time.
+    /// The next due time, in cluster time.
     pub next: Option<Time>,
 }
 
@@ -42,12 +42,12 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
         let Some(at) = record.next.filter(|_| !record.job.disabled) else { continue };
         match at > date {
             true => look.next = Some(look.next.map_or(at, |next| next.min(at))),
-            // The next start takes long to compute, and the state cannot change meanwhile.
+            // Computing the next start is slow and blocks state changes.
             false if runs.len() == RUNS_PER_COMMAND_MAX => break,
             false => match due_run(state, record, at, date) {
                 Some(run) => runs.push(run),
                 None => {
-                    // The job waits for its active runs, at most until the start is too late.
+                    // The job waits for its active runs, but no longer than the start may be late.
                     let too_late = at.plus_ms(record.job.late_ms + 1);
                     let too_late = (record.job.missed == MissedRunPolicy::Skip).then_some(too_late);
                     look.next = look.next.into_iter().chain(too_late).min();
@@ -68,7 +68,7 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
     look
 }
 
-/// The next start of a job, if it was computed with a clock that was far ahead.
+/// Recomputes a job's next start if it was derived from a clock far in the future.
 fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
     let (Trigger::Schedule(schedule), Some(due)) = (&record.job.trigger, record.next) else {
         return None;
@@ -86,7 +86,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     let (start, from) = match job.missed {
         MissedRunPolicy::Once => (under_way.len() < most, now),
         MissedRunPolicy::Skip => {
-            // A later start that is still on time is not skipped with this one.
+            // Skipping this start must not skip a later start that is still on time.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
             let free = job.concurrent || under_way.is_empty();
             if at >= in_time && !(free && under_way.len() < most) {

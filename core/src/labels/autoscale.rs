@@ -8,15 +8,15 @@ use crate::scaling::{Measure, Metric, Policy};
 pub const LABEL_AUTOSCALE_MIN: &str = "BRAMBLE_AUTOSCALE_MIN";
 /// Maximum number of instances. Setting it enables autoscaling.
 pub const LABEL_AUTOSCALE_MAX: &str = "BRAMBLE_AUTOSCALE_MAX";
-/// Requests per second for each instance.
+/// Target requests per second per instance.
 pub const LABEL_AUTOSCALE_RPS: &str = "BRAMBLE_AUTOSCALE_RPS";
-/// Concurrent requests per instance.
+/// Target number of concurrent requests per instance.
 pub const LABEL_AUTOSCALE_CONCURRENCY: &str = "BRAMBLE_AUTOSCALE_CONCURRENCY";
-/// Mean response time, for example `200ms`.
+/// Target mean response time, for example `200ms`.
 pub const LABEL_AUTOSCALE_LATENCY: &str = "BRAMBLE_AUTOSCALE_LATENCY";
-/// Percent of `cpus` that instances should use.
+/// Target CPU utilization, as a percentage of `cpus`.
 pub const LABEL_AUTOSCALE_CPU: &str = "BRAMBLE_AUTOSCALE_CPU";
-/// Percent of `mem` that instances should use.
+/// Target memory utilization, as a percentage of `mem`.
 pub const LABEL_AUTOSCALE_MEM: &str = "BRAMBLE_AUTOSCALE_MEM";
 
 /// A metric that the app exports, with its target per instance: `queue_length=10` or `/path
@@ -124,7 +124,7 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
     (scales.then_some(Policy { min, max, targets, metric, idle_ms }), bad)
 }
 
-/// `queue_length=10` or `max(queue_length)=10`, perhaps after a path.
+/// Parses `queue_length=10` or `max(queue_length)=10`, optionally preceded by a path.
 fn metric(text: &str) -> Option<Metric> {
     let (path, rest) = match text.starts_with('/') {
         true => text.split_once(char::is_whitespace)?,

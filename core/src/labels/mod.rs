@@ -24,12 +24,12 @@ pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
 /// Which clients an app's service ports accept: `network` (default), `cluster` or `off`.
 pub const LABEL_SERVICE: &str = "BRAMBLE_SERVICE";
-/// Which task gets a connection to a service port: `random` (default), `leastconn` or `source`.
+/// The load-balancing algorithm for service ports: `random` (default), `leastconn` or `source`.
 pub const LABEL_BALANCE: &str = "BRAMBLE_BALANCE";
 /// `true`: send a PROXY protocol header with the client's address to tasks.
 pub const LABEL_PROXY_PROTOCOL: &str = "BRAMBLE_PROXY_PROTOCOL";
 
-/// The secret with an app's certificate for HTTPS and its private key, in PEM.
+/// The secret that holds an app's HTTPS certificate and private key, in PEM format.
 pub const LABEL_CERTIFICATE: &str = "BRAMBLE_CERTIFICATE";
 
 const KNOWN: [&str; 21] = [

@@ -9,12 +9,11 @@ use crate::model::{
     LABEL_SINGLE_INSTANCE, RolloutKind, State,
 };
 
-/// The time in milliseconds that a label may give a new version to become healthy: a second to a
-/// week.
+/// The valid range of the rollback timeout, in milliseconds: one second to one week.
 const ROLLBACK_AFTER_MS: std::ops::RangeInclusive<u64> = 1000..=7 * 24 * 3600 * 1000;
 
-/// Milliseconds that a new instance without checks has to run before it counts as working: most
-/// broken programs exit in their first seconds.
+/// How long a new instance without checks must run before it counts as healthy. Most broken apps
+/// exit within their first few seconds.
 const READY_AFTER_MS: u64 = 5000;
 
 /// The rollout options from an app's labels.
@@ -33,7 +32,7 @@ enum CanarySize {
     Percent(u32),
 }
 
-/// A label with a value that cannot be used.
+/// A label with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadLabel {
     pub label: &'static str,
@@ -49,7 +48,7 @@ impl RolloutOptions {
         }
     }
 
-    /// How a change to `instances` instances of the new version is rolled out.
+    /// Returns the rollout kind for a new version with `instances` instances.
     pub fn kind(&self, instances: u32) -> RolloutKind {
         match self.canary {
             _ if self.blue_green => RolloutKind::BlueGreen,
@@ -91,7 +90,7 @@ pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
     (asked, bad)
 }
 
-/// How long a new instance of an app without checks has to run before it counts as working.
+/// Returns how long a new instance of an app without checks must run before it counts as healthy.
 pub(crate) fn ready_after_ms(state: &State, app: &App) -> u64 {
     match state.level >= level::READY_AFTER {
         true => rollout_options(app).0.ready_after_ms.unwrap_or(READY_AFTER_MS),
@@ -117,7 +116,7 @@ fn blue_green_conflict(app: &App, asked: &RolloutOptions) -> Option<String> {
     })
 }
 
-/// Parse a time from a label, in milliseconds.
+/// Parses a duration from a label and returns it in milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -210,7 +209,7 @@ mod tests {
             ("100%", 4, canary(4)),
             ("1%", u32::MAX, canary(42_949_673)),
             ("3", 10, canary(3)),
-            // More than the app has: all instances are started first.
+            // With more canaries than instances, all instances are canaries.
             ("30", 10, canary(30)),
             ("0", 10, None),
             ("0%", 10, None),

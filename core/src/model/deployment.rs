@@ -1,4 +1,4 @@
-//! Deployments: a change under way, in steps; the actions of one step run at the same time.
+//! Deployments: changes that are applied in steps. The actions of a step run concurrently.
 
 use super::{App, AppId, DeploymentId, GroupId, GroupRecord, RollbackOf, Rollout, Time};
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ pub enum ActionKind {
 }
 
 impl ActionKind {
-    /// Marathon's name of the action on an app.
+    /// Returns Marathon's name for the action on an app.
     pub fn as_str(self) -> &'static str {
         match self {
             ActionKind::Start => "StartApplication",
@@ -32,7 +32,7 @@ impl ActionKind {
         }
     }
 
-    /// Marathon's name of the action on a pod.
+    /// Returns Marathon's name for the action on a pod.
     pub fn on_pod(self) -> &'static str {
         match self {
             ActionKind::Start => "StartPod",
@@ -68,7 +68,7 @@ pub struct Deployment {
     pub id: DeploymentId,
     pub version: Time,
     pub plan: Plan,
-    /// Index into `plan.steps` of the step under way.
+    /// The index of the current step in `plan.steps`.
     pub current_step: u32,
     /// The affected apps before the change; created apps are absent.
     pub original: Group,
@@ -83,7 +83,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Every app the deployment touches, in order, once.
+    /// Returns the affected apps, sorted and deduplicated.
     pub fn affected(&self) -> Vec<AppId> {
         let mut ids: Vec<AppId> =
             self.original.apps.keys().chain(self.target.apps.keys()).cloned().collect();

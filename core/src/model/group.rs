@@ -1,20 +1,21 @@
-//! Groups: what the state stores of them besides the paths of their apps, and their history.
+//! Group records and group history.
 //!
-//! Apps are stored in one flat map, by path; a group is the common beginning of its members' paths,
-//! plus a record. Its history stores what each change replaced, so that an unchanged app takes no
-//! space.
+//! Apps are stored in one flat map, keyed by path. A group is the common prefix of its members'
+//! paths, plus a record. The history stores only the values that each change replaced, so an
+//! unchanged app takes no space.
 
 use super::{App, AppId, Group, GroupId, State, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Earlier changes kept (Marathon's `zk_max_versions`).
+/// Maximum number of past changes retained (Marathon's `zk_max_versions`).
 pub const GROUP_VERSIONS_MAX: u32 = 50;
-/// Replaced app definitions kept in all these changes together: a group of a thousand apps changed
-/// again and again must not fill the memory. The latest change is kept whatever its size.
+/// Maximum number of replaced app definitions retained across all changes, so that repeatedly
+/// changing a group of a thousand apps cannot exhaust memory. The latest change is retained
+/// regardless of its size.
 pub const GROUP_HISTORY_APPS_MAX: u32 = 4096;
-/// Total size of these definitions, with the same exception.
+/// Maximum total size of these definitions. The latest change is again exempt.
 pub const GROUP_HISTORY_BYTES_MAX: u32 = 16 * 1024 * 1024;
 
 /// The data of a group besides its members.
@@ -22,16 +23,16 @@ pub const GROUP_HISTORY_BYTES_MAX: u32 = 16 * 1024 * 1024;
 pub struct GroupRecord {
     /// Apps or groups that have to run before any app of this group is changed.
     pub dependencies: Vec<AppId>,
-    /// Only for groups directly below the root; `None`: never set.
+    /// Applies only to top-level groups; `None` if never set.
     pub enforce_role: Option<bool>,
     /// Time of the last change of anything in the group.
     pub version: Time,
 }
 
-/// What one change replaced; `None` = did not exist before.
+/// The values that a change replaced; `None` means that the app or group did not exist before.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupChangeRecord {
-    /// The version that the change made.
+    /// The version that the change created.
     pub version: Time,
     pub apps: BTreeMap<AppId, Option<Arc<App>>>,
     /// Every changed group, and all ancestors of anything that changed.
@@ -39,7 +40,7 @@ pub struct GroupChangeRecord {
 }
 
 impl Group {
-    /// Add the groups that exist only through the paths of apps.
+    /// Adds the groups that exist only implicitly, through app paths.
     fn imply(&mut self) {
         for (id, app) in &self.apps {
             for path in GroupId::ancestors(id.as_str()) {
@@ -51,7 +52,7 @@ impl Group {
         self.groups.entry(GroupId::root()).or_default();
     }
 
-    /// Apps below a group at any depth, in order.
+    /// Returns all apps below a group at any depth, sorted by id.
     pub fn apps_below(&self, group: &GroupId) -> impl Iterator<Item = (&AppId, &App)> {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
@@ -59,7 +60,7 @@ impl Group {
         below.map(|(id, app)| (id, app.as_ref()))
     }
 
-    /// Groups below a group at any depth, without itself, in order.
+    /// Returns all descendants of a group, sorted by id.
     pub fn groups_below(&self, group: &GroupId) -> impl Iterator<Item = (&GroupId, &GroupRecord)> {
         let prefix = group.prefix();
         let from = GroupId::new(prefix.clone());
@@ -70,7 +71,7 @@ impl Group {
 }
 
 impl State {
-    /// Every app and group as one group, the implied ones included.
+    /// Returns the root group with all apps and groups, including implicit groups.
     pub fn root(&self) -> Group {
         let apps = self.apps.iter().map(|(id, r)| (id.clone(), r.app.clone())).collect();
         let mut root = Group { apps, groups: self.groups.clone() };
@@ -78,8 +79,8 @@ impl State {
         root
     }
 
-    /// A group's record, also of a group that exists only through the paths of apps; `None`: there
-    /// is no such group.
+    /// Returns a group's record, even if the group exists only implicitly through app paths.
+    /// Returns `None` if there is no such group.
     pub fn group(&self, id: &GroupId) -> Option<GroupRecord> {
         if let Some(record) = self.groups.get(id) {
             return Some(record.clone());
@@ -90,14 +91,14 @@ impl State {
         exists.then(|| GroupRecord { version, ..GroupRecord::default() })
     }
 
-    /// Apps below a group at any depth, in order.
+    /// Returns all apps below a group at any depth, sorted by id.
     pub fn apps_below(&self, group: &GroupId) -> impl Iterator<Item = (&AppId, &super::AppRecord)> {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
         self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix))
     }
 
-    /// An app's definition at a version, from its own history or that of the groups.
+    /// Returns an app's definition at a version, from the app's history or the group history.
     pub fn definition(&self, id: &AppId, version: Time) -> Option<&App> {
         let replaced =
             self.group_history.iter().filter_map(|change| change.apps.get(id)?.as_deref());
@@ -105,7 +106,8 @@ impl State {
         own.into_iter().chain(replaced).find(|app| app.version == version)
     }
 
-    /// The known versions of a group, newest first; empty if the group does not exist now.
+    /// Returns the known versions of a group, newest first; empty if the group does not currently
+    /// exist.
     pub fn group_versions(&self, id: &GroupId) -> Vec<Time> {
         let Some(record) = self.group(id) else { return Vec::new() };
         let earlier = self.group_history.iter().rev().filter_map(|change| change.groups.get(id));
@@ -115,8 +117,8 @@ impl State {
         versions
     }
 
-    /// The root group right after the change that made `version`; `None` if that version is not
-    /// known (any more).
+    /// Returns the root group as it was right after the change that created `version`, or `None` if
+    /// that version is unknown or has been pruned.
     pub fn root_at(&self, version: Time) -> Option<Group> {
         let mut root = self.root();
         for change in self.group_history.iter().rev() {

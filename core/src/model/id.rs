@@ -11,7 +11,7 @@ macro_rules! string_id {
         pub struct $name(pub String);
 
         impl $name {
-            /// Wrap text that is already known to be well formed.
+            /// Wraps text that is known to be valid.
             pub fn new(text: impl Into<String>) -> Self {
                 Self(text.into())
             }
@@ -72,7 +72,7 @@ string_id!(
 );
 
 impl GroupId {
-    /// The group that contains everything.
+    /// Returns the root group.
     pub fn root() -> Self {
         Self("/".into())
     }
@@ -81,7 +81,7 @@ impl GroupId {
         self.0 == "/"
     }
 
-    /// The beginning of the paths of everything in this group: `/prod/`, or `/`.
+    /// Returns the path prefix of the group's members: `/prod/`, or `/`.
     pub fn prefix(&self) -> String {
         if self.is_root() { "/".into() } else { format!("{}/", self.0) }
     }
@@ -117,39 +117,39 @@ impl AppId {
 }
 
 impl InstanceId {
-    /// Compose the id of a new instance from its app and a UUID text.
+    /// Builds the id of a new instance from its app id and a UUID.
     pub fn compose(app: &AppId, uuid: &str) -> Self {
         Self(format!("{}{uuid}", Self::prefix(app)))
     }
 
-    /// The beginning of the ids of all instances of an app. Another app whose last path segment
-    /// looks like an instance's may have the same prefix, so compare the instance's own app id too.
+    /// Returns the id prefix of an app's instances. Another app whose last path segment looks like
+    /// an instance id may share the prefix, so callers must also compare the instance's app id.
     pub fn prefix(app: &AppId) -> String {
         format!("{}.instance-", app.safe())
     }
 
-    /// The id of this instance's run number `incarnation` (1-based).
+    /// Returns the id of this instance's task number `incarnation` (1-based).
     pub fn task(&self, incarnation: u32) -> TaskId {
         TaskId(format!("{}._app.{incarnation}", self.0))
     }
 
-    /// The id of this pod instance's run number `incarnation`: all of its containers together. No
-    /// container can be called `_pod`, because names hold no underscore.
+    /// Returns the id of this pod instance's task number `incarnation`, which covers all its
+    /// containers. No container can be named `_pod`, because names cannot contain underscores.
     pub fn pod_task(&self, incarnation: u32) -> TaskId {
         TaskId(format!("{}._pod.{incarnation}", self.0))
     }
 }
 
 impl TaskId {
-    /// The id of one container, if this is the id of a whole pod's run or of one of its
-    /// containers.
+    /// Returns the task id of container `name`, given the task id of its pod or of any container in
+    /// the pod.
     pub fn of_container(&self, name: &str) -> Option<TaskId> {
         let (rest, incarnation) = self.0.rsplit_once('.')?;
         let (instance, _container) = rest.rsplit_once('.')?;
         Some(TaskId(format!("{instance}.{name}.{incarnation}")))
     }
 
-    /// The instance this task is a run of, if the id has the form this cluster makes.
+    /// Returns the task's instance, if the id has the format that bramble generates.
     pub fn instance(&self) -> Option<InstanceId> {
         let (rest, n) = self.0.rsplit_once('.')?;
         n.parse::<u32>().ok()?;

@@ -4,20 +4,19 @@ use super::{App, State, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Largest number of names kept; the oldest are forgotten first.
+/// Maximum number of image names retained. The oldest are evicted first.
 pub const IMAGE_NAMES_MAX: u32 = 2000;
 
 /// The image that was last loaded under a name. A node that was offline may have an older image
 /// with that name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageName {
-    /// One for each platform.
+    /// One digest per platform.
     pub digests: BTreeSet<String>,
     pub since: Time,
 }
 
-/// An image's name with the parts that Docker adds by default: `nginx` is
-/// `docker.io/library/nginx:latest`.
+/// Expands an image name with Docker's defaults: `nginx` becomes `docker.io/library/nginx:latest`.
 pub fn qualified_name(reference: &str) -> String {
     let (name, version) = match reference.split_once('@') {
         // With a digest, the tag has no effect.
@@ -35,7 +34,7 @@ pub fn qualified_name(reference: &str) -> String {
     format!("{registry}/{official}{path}{version}")
 }
 
-/// A colon after the last slash begins a tag; before it, a port.
+/// Splits off the tag. A colon after the last slash starts a tag; an earlier colon starts a port.
 fn without_tag(name: &str) -> (&str, Option<&str>) {
     match name.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
@@ -44,7 +43,7 @@ fn without_tag(name: &str) -> (&str, Option<&str>) {
 }
 
 impl App {
-    /// The full names of the images of the app, or of a pod's containers.
+    /// Returns the fully qualified image names of the app or of a pod's containers.
     pub fn images(&self) -> impl Iterator<Item = String> {
         let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
         let of_pod = self.pod.iter().flat_map(|pod| &pod.containers);
@@ -54,7 +53,8 @@ impl App {
 }
 
 impl State {
-    /// The images that running apps and jobs need, by full name, each with one of its users.
+    /// Returns the fully qualified images that running apps and jobs need, each with one app that
+    /// uses it.
     pub fn image_users(&self) -> BTreeMap<String, &App> {
         let apps = self.apps.values().filter(|record| record.app.instances > 0 || record.sleeps);
         let jobs = self.jobs.values().map(|record| &*record.job.app);
@@ -62,7 +62,7 @@ impl State {
         users.flat_map(|app| app.images().map(move |image| (image, app))).collect()
     }
 
-    /// The digests that an image of this name has, if one was loaded into the cluster.
+    /// Returns the digests of an image, if it was loaded into the cluster under this name.
     pub fn image_digests(&self, reference: &str) -> Vec<String> {
         let known = self.image_names.get(&qualified_name(reference));
         known.map(|image| image.digests.iter().cloned().collect()).unwrap_or_default()

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-/// Largest number of jobs.
+/// Maximum number of jobs.
 pub const JOBS_MAX: u32 = 20_000;
 /// Maximum number of active runs per job. Further starts wait.
 pub const ACTIVE_RUNS_MAX: u32 = 100;
@@ -22,10 +22,10 @@ const RUNS_RETAINED_PER_JOB: (usize, usize) = (50, 3);
 pub const ONE_OFF_JOBS_RETAINED_MAX: u32 = 100;
 /// Maximum length of a run's stored exit message.
 const MESSAGE_CHARS_MAX: usize = 300;
-/// The beginning of the paths of jobs among apps. No app can have it: `@` is not allowed in its id.
+/// The app path prefix of jobs. It cannot collide with an app, because app ids cannot contain `@`.
 const PATH: &str = "/@jobs/";
 
-/// The name of a job: letters, digits, `_`, `-` and `.`; in old ones also spaces and `#`.
+/// A job name: letters, digits, `_`, `-` and `.`. Legacy names may also contain spaces and `#`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JobName(pub String);
@@ -44,7 +44,8 @@ impl JobName {
         let mut path = String::from(PATH);
         for c in self.0.chars() {
             match c {
-                // Chronos 2 allowed both, and ids become names of files.
+                // Chronos 2 allowed both characters. They are escaped because ids are used as file
+                // names.
                 ' ' => path.push_str("+s"),
                 '#' => path.push_str("+n"),
                 c => path.push(c),
@@ -79,25 +80,28 @@ pub struct Job {
     pub trigger: Trigger,
     /// The definition of each run. Its id is [`JobName::path`], and its version is the job's.
     pub app: Arc<App>,
-    /// How often a run that failed is started again; the delay is the backoff of `app`.
+    /// How many times a failed run is retried, with the backoff of `app`.
     pub retries: u32,
     pub missed: MissedRunPolicy,
-    /// With [`MissedRunPolicy::Skip`]: a start that is later than this many milliseconds is left out.
+    /// With [`MissedRunPolicy::Skip`], a start that is more than this many milliseconds late is
+    /// skipped.
     pub late_ms: u64,
     pub disabled: bool,
-    /// Whether a run may start while another one is under way. If not, one run may wait for it.
+    /// Whether runs may overlap. If not, one run may be queued behind the active run.
     pub concurrent: bool,
-    /// Jobs that wait for this one also start when it fails.
+    /// Whether dependent jobs start even if this job fails.
     pub soft_error: bool,
-    /// A run whose command succeeded has no outcome until somebody reports one (`async` of Chronos 2).
+    /// Whether a run whose command succeeded has no outcome until one is reported (Chronos 2's
+    /// `async`).
     pub reports_end: bool,
-    /// A run is stopped after this long.
+    /// The time limit of a run.
     pub stop_after_ms: Option<u64>,
     pub description: String,
     /// The owners' addresses and name.
     pub owner: String,
     pub owner_name: String,
-    /// The command as the user wrote it: with `shell` a line, else a program with `arguments`.
+    /// The command as submitted: a shell command line if `shell` is set, otherwise an executable
+    /// that takes `arguments`.
     pub command: String,
     pub shell: bool,
     pub arguments: Vec<String>,
@@ -106,13 +110,13 @@ pub struct Job {
     pub written: String,
 }
 
-/// Milliseconds until a run that failed is tried again (Chronos).
+/// The delay before a failed run is retried, as in Chronos.
 pub const RETRY_DELAY_MS: u64 = 60_000;
-/// Milliseconds by which a start may be late, unless the job says something else (Chronos).
+/// How late a start may be by default, as in Chronos.
 pub const LATE_MS: u64 = 60_000;
 /// How long a run's node may be unreachable before the outcome counts as unknown.
 const UNREACHABLE_TIMEOUT_MS: u64 = 60_000;
-/// Default seconds for which a run of a job that is not concurrent continues without a master.
+/// How many seconds a run of a non-concurrent job continues without a master, by default.
 pub const DISCONNECT_S: u64 = 60;
 /// The message of a run that was stopped because of its job's time limit.
 pub const TIME_LIMIT_MESSAGE: &str = "it took longer than its job allows (maxCompletionTime)";
@@ -149,8 +153,8 @@ impl Job {
         }
     }
 
-    /// Stop a run whose node has had no master for this long, and give it up only once that has
-    /// certainly happened.
+    /// Makes runs stop when their node has been disconnected for `seconds`. The cluster considers a
+    /// run lost only once it has certainly stopped.
     pub fn stop_when_disconnected(&mut self, seconds: u64) {
         let app = Arc::make_mut(&mut self.app);
         app.labels.insert(LABEL_ON_PARTITION.into(), format!("stop:{seconds}s"));
@@ -163,7 +167,7 @@ impl Job {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trigger {
     Schedule(Schedule),
-    /// Each of these jobs has succeeded since the last start.
+    /// Starts once all of these jobs have succeeded since the last start.
     Parents(BTreeSet<JobName>),
     /// On demand only.
     Request,
@@ -177,7 +181,7 @@ pub struct Schedule {
     pub rule: Rule,
     /// Name in the time zone database, or `+02:00`; empty = UTC.
     pub zone: String,
-    /// How many starts it has in all; `None` = no limit.
+    /// The total number of starts; `None` means unlimited.
     pub times: Option<u32>,
 }
 
@@ -192,12 +196,12 @@ pub enum Rule {
 /// How to handle starts that were missed because there was no leader or the clock jumped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MissedRunPolicy {
-    /// They are left out once they are late, also if they had to wait for the previous run.
+    /// Skip late starts, even if they were delayed by the previous run.
     Skip,
-    /// One run for all of them, at once (Chronos).
+    /// Start a single run immediately for all missed starts, as Chronos does.
     #[default]
     Once,
-    /// A run for each.
+    /// Start one run for each missed start.
     All,
 }
 
@@ -207,19 +211,19 @@ pub struct JobRecord {
     pub job: Job,
     /// The next due time; `None` if there is none.
     pub next: Option<Time>,
-    /// Starts by the schedule that remain; `None` = no limit.
+    /// The number of scheduled starts remaining; `None` means unlimited.
     pub left: Option<u32>,
     pub counts: RunCounts,
     /// Parents that have succeeded since the last start.
     pub succeeded_parents: BTreeSet<JobName>,
-    /// Past runs, the latest last.
+    /// Past runs, oldest first.
     pub runs: VecDeque<PastRun>,
-    /// The latest due times that got no run, the latest last.
+    /// The most recent skipped due times, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub skips: VecDeque<Time>,
 }
 
-/// The runs of a job that have ended. A run that was killed does not count.
+/// Counts of a job's completed runs. Killed runs are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunCounts {
     pub successes: u32,
@@ -227,12 +231,12 @@ pub struct RunCounts {
     pub errors_since_success: u32,
     pub last_success: Option<Time>,
     pub last_error: Option<Time>,
-    /// Due times without a run of their own.
+    /// The number of due times that were skipped.
     pub skipped: u32,
 }
 
 impl RunCounts {
-    /// Whether the last run succeeded; `None`: there was none.
+    /// Returns whether the last run succeeded, or `None` if there has been no run.
     pub fn last_succeeded(&self) -> Option<bool> {
         match (self.last_success, self.last_error) {
             (None, None) => None,
@@ -244,10 +248,10 @@ impl RunCounts {
 /// The owner of an instance, which decides what happens when a task exits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
-    /// An app: another task follows.
+    /// An app, whose task is replaced.
     #[default]
     App,
-    /// A run of a job: it is over, or tried again.
+    /// A job run, which either completes or is retried.
     Job(Arc<Run>),
 }
 
@@ -264,7 +268,7 @@ impl Owner {
     }
 }
 
-/// A run of a job that has not ended. Its tasks, one for each try, are those of its instance.
+/// An active job run. Its instance has one task per attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     pub job: JobName,
@@ -272,21 +276,21 @@ pub struct Run {
     pub app: Arc<App>,
     pub owner: String,
     pub cause: Cause,
-    /// When it was due, or asked for.
+    /// When the run was due or requested.
     pub due: Time,
     /// When its first task was started.
     pub started: Option<Time>,
-    /// How often it may be started again after a failure.
+    /// How many times the run may be retried after a failure.
     pub retries: u32,
     pub delay: LaunchDelay,
     pub stop_after_ms: Option<u64>,
     /// The run exceeded its time limit, so its exit counts as a failure.
     pub overdue: bool,
-    /// The last try that failed.
+    /// The last failed attempt.
     pub failed: Option<FailedAttempt>,
-    /// The status code that was reported for the present try.
+    /// The status code reported for the current attempt.
     pub reported: Option<i32>,
-    /// Elements that it says it has processed.
+    /// The number of elements that the run has reported as processed.
     pub processed: u64,
 }
 
@@ -318,7 +322,7 @@ impl Cause {
     }
 }
 
-/// A run that has ended.
+/// A completed job run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRun {
     pub instance_id: InstanceId,
@@ -327,9 +331,9 @@ pub struct PastRun {
     pub started: Option<Time>,
     pub ended: Time,
     pub outcome: Outcome,
-    /// How often it was started.
+    /// The number of attempts.
     pub tries: u32,
-    /// Elements that it says it has processed.
+    /// The number of elements that the run reported as processed.
     pub processed: u64,
     pub exit_code: Option<i32>,
     /// The agent's final message, or the reason why there is no outcome.
@@ -342,11 +346,11 @@ pub struct PastRun {
 pub enum Outcome {
     Succeeded,
     Failed,
-    /// Somebody stopped it.
+    /// The run was stopped on request.
     Killed,
     /// The node was lost during the run, which may or may not have completed.
     Unknown,
-    /// Its command has ended, and the work goes on elsewhere until its end is reported.
+    /// The command has exited, and the work continues elsewhere until its completion is reported.
     Unreported,
 }
 
@@ -364,7 +368,7 @@ impl Outcome {
 }
 
 impl State {
-    /// The runs of a job that have not ended, in the order of their ids.
+    /// Returns a job's active runs, sorted by id.
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();
         let prefix = InstanceId::prefix(&path);

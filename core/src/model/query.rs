@@ -1,20 +1,20 @@
-//! Queries on the state that several modules use. Read only: nothing here changes the state.
+//! Read-only state queries that several modules share.
 
 use super::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Tasks of an app by what they do (Marathon's `tasksStaged` and so on).
+/// An app's task counts by state and health (Marathon's `tasksStaged` and related fields).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TaskCounts {
     pub staged: u32,
     pub running: u32,
-    /// A task without health checks counts neither here nor as unhealthy.
+    /// Tasks without health checks count as neither healthy nor unhealthy.
     pub healthy: u32,
     pub unhealthy: u32,
 }
 
-/// The resources that are taken on one agent.
+/// The resources in use on an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub resources: Resources,
@@ -58,12 +58,12 @@ impl State {
         self.apps.values().filter(|record| record.app.is_pod())
     }
 
-    /// The record of an app, also while it is being removed.
+    /// Returns an app's record, even while the app is being removed.
     pub fn record(&self, app_id: &AppId) -> Option<&AppRecord> {
         self.apps.get(app_id).or_else(|| self.leaving.get(app_id))
     }
 
-    /// The definition an instance runs: its app at the instance's version.
+    /// Returns the definition that an instance runs: its app at the instance's version.
     pub fn app_of<'a>(&'a self, instance: &'a Instance) -> Option<&'a App> {
         if let Some(run) = instance.owner.run() {
             return Some(&run.app);
@@ -71,7 +71,7 @@ impl State {
         self.record(&instance.app_id)?.at_version(instance.version)
     }
 
-    /// The definition with which an instance may get a task: none once its app is removed.
+    /// Returns the definition with which to schedule an instance, or `None` if its app was removed.
     pub fn app_to_place<'a>(&'a self, instance: &'a Instance) -> Option<&'a App> {
         match instance.owner.run() {
             Some(run) => Some(&run.app),
@@ -79,7 +79,7 @@ impl State {
         }
     }
 
-    /// Whether a run has to wait for another one of its job, which allows only one at a time.
+    /// Returns whether a run must wait for another run because its job is not concurrent.
     pub fn waits_for_run(&self, instance: &Instance) -> bool {
         let Some(run) = instance.owner.run() else { return false };
         let concurrent = self.jobs.get(&run.job).is_some_and(|record| record.job.concurrent);
@@ -92,14 +92,14 @@ impl State {
         !concurrent && others.into_iter().any(|other| goes_on(&other))
     }
 
-    /// Instances of an app in id order, whatever their goal.
+    /// Returns an app's instances in id order, regardless of their goal.
     pub fn instances_of<'a>(&'a self, app_id: &'a AppId) -> impl Iterator<Item = &'a Instance> {
         self.instances_like(app_id).filter(move |i| i.app_id == *app_id)
     }
 
-    /// Instances whose ids begin like those of an app. Ids contain their app's path, so the few
-    /// instances of one app are found without a search of all others, and without a second index
-    /// that would have to be kept consistent.
+    /// Returns the instances whose ids have an app's prefix. Ids contain the app path, so a range
+    /// scan finds them without a full scan or a secondary index that would have to be kept
+    /// consistent.
     fn instances_like(&self, app_id: &AppId) -> impl Iterator<Item = &Instance> {
         let prefix = InstanceId::prefix(app_id);
         let from = InstanceId(prefix.clone());
@@ -108,7 +108,7 @@ impl State {
         range.map(|(_, instance)| instance)
     }
 
-    /// Find the instance whose present task has this id, and that task.
+    /// Returns the task with this id and its instance, if it is the instance's current task.
     pub fn task(&self, task_id: &TaskId) -> Option<(&Instance, &Task)> {
         let instance = self.instances.get(&task_id.instance()?)?;
         let task = instance.task.as_ref().filter(|t| t.id == *task_id)?;
@@ -131,7 +131,7 @@ impl State {
             .filter(move |(_, t)| t.agent_id == *agent_id)
     }
 
-    /// The attributes of an agent, as it reports them, with the changes of users.
+    /// Returns an agent's reported attributes with user overrides applied.
     pub fn attributes_of(&self, agent_id: &AgentId) -> BTreeMap<String, String> {
         let mut attributes =
             self.agents.get(agent_id).map(|agent| agent.attributes.clone()).unwrap_or_default();
@@ -160,12 +160,12 @@ impl State {
         self.agent_settings.get(agent_id).map(|s| s.roles.clone()).unwrap_or_default()
     }
 
-    /// The place of a task, as constraints see it.
+    /// Returns a task's placement as constraints see it.
     pub(crate) fn place_of(&self, task: &Task) -> TaskPlace {
         (task.host.clone(), self.place_attributes(&task.agent_id))
     }
 
-    /// The sum of what an agent's tasks take and what is reserved on it.
+    /// Returns the total of an agent's task resources and reservations.
     pub fn used_on(&self, agent_id: &AgentId) -> Usage {
         let resources = self.reserved().get(agent_id).copied().unwrap_or_default();
         let mut usage = Usage { resources, ..Usage::default() };
@@ -177,7 +177,7 @@ impl State {
         usage
     }
 
-    /// Deployments under way that touch an app.
+    /// Returns the active deployments that affect an app.
     pub fn deployments_touching<'a>(
         &'a self,
         app_id: &'a AppId,
@@ -203,12 +203,12 @@ impl State {
         self.rollout(app_id).filter(|rollout| rollout.is_staged())
     }
 
-    /// Whether an instance has the configuration that its app has now.
+    /// Returns whether an instance has its app's current configuration.
     pub fn is_current(&self, instance: &Instance) -> bool {
         self.apps.get(&instance.app_id).is_some_and(|r| r.is_current(instance.assigned_version()))
     }
 
-    /// When an instance may launch.
+    /// Returns the launch delay that applies to an instance.
     pub fn delay_of(&self, instance: &Instance) -> LaunchDelay {
         if let Some(run) = instance.owner.run() {
             return run.delay;
@@ -239,7 +239,7 @@ impl State {
         })
     }
 
-    /// Count an app's tasks by state and health.
+    /// Counts an app's tasks by state and health.
     pub fn counts(&self, app_id: &AppId) -> TaskCounts {
         let mut counts = TaskCounts::default();
         let tasks = self.instances_of(app_id).filter_map(|i| i.task.as_ref());
@@ -258,8 +258,8 @@ impl State {
         counts
     }
 
-    /// Instances that wait for a place and may launch at `now`: first those that can go to only one
-    /// agent, then those that have waited longest.
+    /// Returns the pending instances that may launch at `now`. Instances pinned to an agent come
+    /// first, followed by those that have waited longest.
     pub fn demands(&self, now: Time) -> Vec<Demand<'_>> {
         let mut waiting: Vec<(&Instance, &App)> = self
             .instances
@@ -300,13 +300,12 @@ impl State {
             .collect()
     }
 
-    /// Version and place of the tasks of these apps, in the order of placing: CLUSTER without a
-    /// value uses the place of the first task.
+    /// Returns the version and placement of these apps' tasks in placement order, because `CLUSTER`
+    /// without a value follows the first task.
     ///
-    /// Callers leave out tasks of other configurations, as Marathon does: otherwise an app that is
-    /// UNIQUE per host could never be replaced on a cluster of one node. Tasks that move away are
-    /// left out for the same reason: their replacements may need the place that they hold in a
-    /// group.
+    /// Callers exclude tasks of other configurations, as Marathon does; otherwise an app that is
+    /// `UNIQUE` per host could never be updated on a single-node cluster. Migrating tasks are
+    /// excluded for the same reason: their replacements may need their slot in a constraint group.
     fn places_of(&self, apps: &BTreeSet<&AppId>) -> BTreeMap<&AppId, Vec<(Time, TaskPlace)>> {
         let mut tasks: Vec<(&Instance, &Task)> = self
             .instances
@@ -323,10 +322,10 @@ impl State {
         places
     }
 
-    /// When the next launch delay of a waiting instance ends, after `now`.
+    /// Returns the next time after `now` at which the launch delay of a pending instance expires.
     ///
-    /// `now` is the caller's clock: [`State::now`] does not advance while nothing is written, and a
-    /// time in the past would make the caller run again and again.
+    /// `now` is the caller's clock. [`State::now`] does not advance while nothing is written, and a
+    /// time in the past would make the caller spin.
     pub fn next_wake(&self, now: Time) -> Option<Time> {
         self.instances
             .values()
@@ -339,7 +338,7 @@ impl State {
 }
 
 impl Instance {
-    /// Whether the instance is to run and is not placed yet.
+    /// Returns whether the instance should run but has not been scheduled yet.
     pub fn is_waiting(&self) -> bool {
         self.goal == Goal::Running && self.task.is_none()
     }
@@ -351,7 +350,7 @@ impl Deployment {
         self.original.apps.contains_key(app_id) || self.target.apps.contains_key(app_id)
     }
 
-    /// The actions under way.
+    /// Returns the actions of the current step.
     pub fn current_actions(&self) -> &[DeploymentAction] {
         self.plan.steps.get(self.current_step as usize).map_or(&[], |s| &s.actions)
     }
@@ -364,7 +363,7 @@ mod tests {
     #[test]
     fn instances_of_an_app_are_found_without_a_full_scan() {
         let mut state = State::default();
-        // The ids of the last two apps' instances begin like those of `/a1`.
+        // The instance ids of the last two apps share a prefix with those of `/a1`.
         let apps = (0..1000).map(|n| format!("/a{n}"));
         for app in apps.chain(["/a1.instance-x".into(), "/a1.instance-y".into()]) {
             let app_id = AppId::new(app);

@@ -1,14 +1,14 @@
-//! Changes of only the size (cpus, memory, disk), which can be applied to a running task.
+//! In-place resizing: changes to only cpus, memory or disk, which can be applied to a running task.
 //!
-//! This module decides which changes those are, and which tasks can be resized on their agent.
-//! Nothing here changes the state: the deployer checks before it proposes, and the state machine
+//! This module decides which changes qualify, and which tasks can be resized on their agent. It
+//! never modifies the state: the deployer checks before it proposes a resize, and the state machine
 //! checks again.
 
 use super::{App, Instance, Resources, State, Task, Time};
 use serde::{Deserialize, Serialize};
 
-/// Label of an app for which every change needs new tasks, even a change of size: a program that
-/// reads its size only at its start (a JVM for its heap) does not notice a new one.
+/// Label that disables in-place resizing, for apps that read their limits only at startup (such as
+/// a JVM sizing its heap).
 pub const LABEL_RESIZE: &str = "BRAMBLE_RESIZE";
 /// The only value of [`LABEL_RESIZE`] that has an effect.
 pub const RESIZE_BY_RESTART: &str = "restart";
@@ -16,11 +16,11 @@ pub const RESIZE_BY_RESTART: &str = "restart";
 /// A resize of a running task that the agent has not confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resize {
-    /// Version of the app that asks for it.
+    /// The app version that requests the resize.
     pub version: Time,
     /// The new size; until the agent confirms it, the larger of old and new size is reserved.
     pub resources: Resources,
-    /// What the task took before.
+    /// The task's resources before the resize.
     pub before: Resources,
     /// Why the agent could not resize the task: it keeps its size and has to be replaced.
     pub refused: Option<String>,
@@ -35,10 +35,10 @@ pub struct SizeReport {
     pub refused: Option<String>,
 }
 
-/// Why a task cannot be resized to its app's new size on its agent.
+/// The reason why a task cannot be resized in place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unresizable {
-    /// More has changed than the size.
+    /// The change affects more than the size.
     NewTask,
     NotRunning,
     AgentUnreachable,
@@ -50,7 +50,7 @@ pub enum Unresizable {
 }
 
 impl Unresizable {
-    /// Explain to a user why a new task is needed.
+    /// Explains why a new task is needed.
     pub fn describe(&self) -> String {
         match self {
             Unresizable::NewTask => "more than its size has changed".into(),
@@ -81,15 +81,15 @@ impl App {
         !by_restart && self.pod.is_none() && sized(self) == sized(earlier)
     }
 
-    /// The version from which on a task differs from a new one only in its size.
+    /// Returns the earliest version whose tasks differ from new tasks only in size.
     pub fn tasks_since(&self) -> Time {
-        // An app that was stored before this field existed.
+        // The field is zero in apps that were stored before it existed.
         if self.last_restart == Time(0) { self.last_config_change } else { self.last_restart }
     }
 }
 
 impl Task {
-    /// The resize that is under way.
+    /// Returns the resize in progress, if any.
     pub fn resizing(&self) -> Option<&Resize> {
         self.resize.as_ref().filter(|resize| resize.refused.is_none())
     }

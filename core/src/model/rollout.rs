@@ -12,33 +12,32 @@ pub const LABEL_CANARY: &str = "BRAMBLE_CANARY";
 /// Label that enables blue/green deployments.
 pub const LABEL_BLUE_GREEN: &str = "BRAMBLE_BLUEGREEN";
 
-/// Label that says how long a new instance without checks has to run before it counts as working.
+/// Label that sets how long a new instance without checks must run before it counts as healthy.
 pub const LABEL_READY_AFTER: &str = "BRAMBLE_READY_AFTER";
 
 /// How a new version is rolled out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutKind {
-    /// Without a stop, according to the app's upgrade strategy.
+    /// Replace instances without pausing, according to the app's upgrade strategy.
     Rolling,
-    /// This many instances first; the rest once it is promoted.
+    /// Start `count` instances first, and the rest after promotion.
     Canary { count: u32 },
-    /// All instances beside the old ones; the old ones are stopped once the new version is
-    /// promoted.
+    /// Start all instances next to the old ones, and stop the old ones after promotion.
     BlueGreen,
 }
 
 /// The progress of a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutPhase {
-    /// Its step has not begun.
+    /// The app's step has not started.
     Pending,
     /// The canaries or the green set are starting.
     Trying,
-    /// The new instances work: a user has to promote or withdraw them.
+    /// The new instances are healthy and wait for a user to promote or withdraw them.
     Waiting,
     /// The new version is replacing the old one.
     Rolling,
-    /// All its instances worked before its deadline.
+    /// All new instances became healthy before the deadline.
     Proven,
 }
 
@@ -52,10 +51,10 @@ pub struct Rollout {
     /// The desired instance count of the stable version.
     pub stable_instances: u32,
     pub rollback_after_ms: Option<u64>,
-    /// When the present phase must be over; `None`: no limit.
+    /// The deadline of the current phase; `None` means no limit.
     pub deadline: Option<Time>,
-    /// Launch delay of the stable version while it still runs: separate from the delay of the new
-    /// version, which may fail again and again.
+    /// The launch delay of the stable version. It is tracked separately because the new version may
+    /// be crash-looping.
     pub stable_delay: LaunchDelay,
 }
 
@@ -82,7 +81,7 @@ impl Rollout {
         }
     }
 
-    /// Enter a phase at `now`; the two phases in which instances have to become healthy have a
+    /// Enters a phase at `now`. The two phases in which instances must become healthy have a
     /// deadline.
     pub fn enter(&mut self, phase: RolloutPhase, now: Time) {
         let limited = matches!(phase, RolloutPhase::Trying | RolloutPhase::Rolling);
@@ -101,9 +100,9 @@ pub struct RollbackOf {
 /// Why a deployment was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RollbackReason {
-    /// By a user; this is possible for every deployment.
+    /// A user requested the rollback, which is possible for any deployment.
     Requested,
-    /// By a user, instead of promoting it.
+    /// A user withdrew the new version instead of promoting it.
     Withdrawn,
     /// An app's new version was not healthy in time.
     Overdue { app_id: AppId, after_ms: u64 },

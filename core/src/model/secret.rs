@@ -10,10 +10,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Longest name of a secret in bytes.
+/// Maximum length of a secret name in bytes.
 pub const SECRET_NAME_BYTES_MAX: u32 = 255;
 
-/// Bytes that only the holder of the right key can read.
+/// Encrypted bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Sealed(pub Vec<u8>);
 
@@ -25,7 +25,7 @@ impl fmt::Debug for Sealed {
 }
 
 impl Serialize for Sealed {
-    /// As one byte string: a list of numbers would take twice the space.
+    /// Serializes as a byte string, because a list of numbers would take twice the space.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)
     }
@@ -37,7 +37,7 @@ impl<'de> Deserialize<'de> for Sealed {
     }
 }
 
-/// Read a byte string, for types that store only that.
+/// Deserializes a byte string, for types that wrap one.
 ///
 /// # Errors
 /// The value is not a byte string.
@@ -83,7 +83,7 @@ pub struct DataKey {
 pub struct SecretRecord {
     /// Encrypted with the data key.
     pub value: Sealed,
-    /// The number of values that the secret has had, from 1.
+    /// Starts at 1 and is incremented whenever the value is replaced.
     pub version: u64,
     pub created_at: Time,
     pub changed_at: Time,
@@ -100,18 +100,18 @@ pub struct TaskSecret {
     pub value: Option<Sealed>,
 }
 
-/// Where a task finds a secret.
+/// How a secret is delivered to a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretUse {
-    /// Name of a variable of its environment.
+    /// As the environment variable with this name.
     Env(String),
-    /// Path of a file in the container.
+    /// As the file at this path in the container.
     File(String),
-    /// Not in the task: the agent uses it to pull the image.
+    /// Not delivered to the task. The agent uses the secret to pull the image.
     PullConfig,
 }
 
-/// Read the name of a secret without a leading `/`. `None`: not a valid name.
+/// Returns a secret name without its leading `/`, or `None` if the name is invalid.
 pub fn secret_name(text: &str) -> Option<&str> {
     let name = text.strip_prefix('/').unwrap_or(text);
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
@@ -120,8 +120,8 @@ pub fn secret_name(text: &str) -> Option<&str> {
 }
 
 impl App {
-    /// The secrets that a task of this app gets, without their values; for a pod, those of all its
-    /// containers.
+    /// Returns the secrets of this app's tasks, without their values. For a pod, returns those of
+    /// all its containers.
     pub fn task_secrets(&self) -> Vec<TaskSecret> {
         if let Some(pod) = &self.pod {
             let containers = pod.containers.iter();
@@ -153,8 +153,8 @@ impl App {
         self.secrets_for(&env, files, pull)
     }
 
-    /// A reference to a name that the app does not define (which validation refuses) means the
-    /// secret of that name.
+    /// Resolves secret references. A name that the app does not define (which validation rejects)
+    /// refers to the secret with that name.
     fn secrets_for<'a>(
         &self,
         env: &BTreeMap<String, EnvValue>,
@@ -177,7 +177,7 @@ impl App {
 }
 
 impl TaskSpec {
-    /// Every secret in this specification, also those of a pod's containers.
+    /// Returns every secret in this specification, including those of a pod's containers.
     pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut TaskSecret> {
         let of_pod = self.pod.iter_mut().flat_map(|container| &mut container.spec.secrets);
         self.secrets.iter_mut().chain(of_pod)
@@ -190,7 +190,7 @@ impl TaskSpec {
 }
 
 impl State {
-    /// Names of the secrets that an app's tasks need and the cluster does not have.
+    /// Returns the names of the secrets that an app needs but that do not exist.
     pub fn missing_secrets(&self, app: &App) -> Vec<String> {
         let mut missing: Vec<String> = app
             .task_secrets()

@@ -1,9 +1,9 @@
-//! Settings of the whole cluster, and the tolerance for network dropouts that follows from them.
+//! Cluster-wide settings, and the network dropout tolerance derived from them.
 
 use super::{AgentId, State, Time};
 use serde::{Deserialize, Serialize};
 
-/// The attribute that an agent reports if it is connected by Wi-Fi only, with its value.
+/// The attribute name and value that an agent reports if its only uplink is Wi-Fi.
 pub const WIFI_ATTRIBUTE: (&str, &str) = ("uplink", "wifi");
 /// The automatic tolerance of nodes whose network is known to be unreliable, in milliseconds. It
 /// covers roaming to another access point, or a switch port that renegotiates.

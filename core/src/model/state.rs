@@ -1,4 +1,4 @@
-//! The replicated state: what every master holds and a snapshot contains.
+//! The replicated state, which every master holds and snapshots contain.
 
 use super::{
     Agent, AgentId, AgentSettings, App, AppId, Cluster, DataKey, Deployment, DeploymentId, Drain,
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Versions kept for each app besides those that tasks still run (Marathon's `zk_max_versions`).
+/// Maximum number of versions retained per app, in addition to those that tasks still run
+/// (Marathon's `zk_max_versions`).
 pub const APP_VERSIONS_MAX: u32 = 50;
 /// Total size of an app's earlier versions. The previous version, versions in use and the last one
 /// that worked are retained whatever their size.
@@ -34,14 +35,14 @@ pub struct State {
     /// User-defined agent settings.
     #[serde(default)]
     pub agent_settings: BTreeMap<AgentId, AgentSettings>,
-    /// Agents that take no more tasks, and whose tasks move away.
+    /// Agents that accept no new tasks and whose tasks are being migrated.
     #[serde(default)]
     pub draining: BTreeMap<AgentId, Drain>,
     /// When agents joined, reconnected or were undrained. Tasks are rebalanced onto them for a
     /// while.
     #[serde(default)]
     pub arrived: BTreeMap<AgentId, Time>,
-    /// When a task last began to move only to balance the load; 0 = never.
+    /// When the last rebalancing move started; 0 if there has been none.
     #[serde(default)]
     pub rebalanced_at: Time,
     pub apps: BTreeMap<AppId, AppRecord>,
@@ -57,7 +58,8 @@ pub struct State {
     /// [`State::group`]); the root gets its record with the first change.
     #[serde(default)]
     pub groups: BTreeMap<GroupId, GroupRecord>,
-    /// What the latest changes replaced, oldest first: earlier versions of groups.
+    /// The values that recent changes replaced, oldest first. Earlier group versions are rebuilt
+    /// from them.
     #[serde(default)]
     pub group_history: VecDeque<GroupChangeRecord>,
     /// The key that encrypts secrets; `None` until the first one is generated.
@@ -85,7 +87,7 @@ pub struct State {
     pub users: BTreeMap<String, User>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<JobName, Arc<JobRecord>>,
-    /// The date when the last job was due. Dates are those of the leader's wall clock, and may go back.
+    /// When a job was last due, on the leader's wall clock, which may go backward.
     #[serde(default, skip_serializing_if = "Time::is_zero")]
     pub jobs_at: Time,
     #[serde(default, skip_serializing_if = "super::ClusterSettings::is_default")]
@@ -98,7 +100,7 @@ pub struct State {
     pub level: u32,
     /// Log index of the last applied entry.
     pub applied_index: u64,
-    /// Latest leader time seen: cluster time never goes back.
+    /// The latest leader time seen. Cluster time is monotonic.
     pub now: Time,
 }
 
@@ -114,7 +116,7 @@ pub struct AppRecord {
     /// Unexpected task exits, oldest first.
     #[serde(default)]
     pub ends: Vec<TaskExit>,
-    /// The agents on which the present configuration failed.
+    /// The agents on which the current configuration has failed.
     #[serde(default)]
     pub failures: BTreeMap<AgentId, Failures>,
     /// Configurations that worked, by the time of their change.
@@ -168,12 +170,12 @@ pub struct LaunchDelay {
 }
 
 impl AppRecord {
-    /// The definition, to be changed in place.
+    /// Returns the definition for in-place modification.
     pub fn app_mut(&mut self) -> &mut App {
         Arc::make_mut(&mut self.app)
     }
 
-    /// The definition of `version`, the current one or a stored one.
+    /// Returns the current or stored definition with this version.
     pub fn at_version(&self, version: Time) -> Option<&App> {
         if self.app.version == version {
             return Some(&self.app);
@@ -181,10 +183,10 @@ impl AppRecord {
         self.versions.iter().map(Arc::as_ref).rev().find(|a| a.version == version)
     }
 
-    /// Whether an instance of `version` has the app's present configuration.
+    /// Returns whether an instance of `version` has the app's current configuration.
     ///
-    /// A later version may not have it: a rollback makes an earlier configuration the present one
-    /// again.
+    /// Comparing version times is not enough, because a rollback makes an earlier configuration
+    /// current again.
     pub fn is_current(&self, version: Time) -> bool {
         let config = self.app.last_config_change;
         self.at_version(version).map_or(version >= config, |app| app.last_config_change == config)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A moment: milliseconds since 1970-01-01T00:00:00Z, on the leader's clock.
+/// A point in time: milliseconds since 1970-01-01T00:00:00Z, on the leader's clock.
 ///
 /// It also serves as an app's version, as in Marathon.
 #[derive(
@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 pub struct Time(pub u64);
 
 impl Time {
-    /// Whether it was never set.
+    /// Returns whether the time is unset.
     pub fn is_zero(&self) -> bool {
         self.0 == 0
     }
 
-    /// This moment plus `ms` milliseconds, limited to the largest value.
+    /// Adds `ms` milliseconds, saturating on overflow.
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds from `earlier` to this moment; 0 if `earlier` is not earlier.
+    /// Returns the milliseconds elapsed since `earlier`, saturating at 0.
     pub fn since_ms(self, earlier: Time) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -1,5 +1,5 @@
-//! Formats a time as text, for the environment of tasks. The API parses and prints times with a
-//! crate of its own; this crate only prints them and needs no dependency for that.
+//! Formats timestamps for task environments. The API uses a separate crate to parse and format
+//! times; this module only formats them, which needs no dependency.
 
 use super::Time;
 
@@ -8,11 +8,11 @@ const MS_PER_DAY: u64 = 86_400_000;
 const DAYS_PER_ERA: u64 = 146_097;
 /// Days from 0000-03-01 to 1970-01-01.
 const DAYS_BEFORE_1970: u64 = 719_468;
-/// 9999-12-31T23:59:59.999Z, the last moment of this form.
+/// 9999-12-31T23:59:59.999Z, the latest time that the format can represent.
 const LAST: u64 = 253_402_300_799_999;
 
 impl Time {
-    /// Write `2016-01-02T03:04:05.678Z` (Marathon's form since 1.5).
+    /// Formats the time as `2016-01-02T03:04:05.678Z`, like Marathon since 1.5.
     pub fn to_timestamp(self) -> String {
         let ms = self.0.min(LAST);
         let (year, month, day) = civil(ms / MS_PER_DAY);
@@ -23,8 +23,8 @@ impl Time {
     }
 }
 
-/// Year, month and day of a day since 1970. Years are counted from March, so that the leap day is
-/// the last of its year and months have lengths that repeat every five.
+/// Converts days since 1970 to year, month and day. Years start in March, so that the leap day
+/// comes last and month lengths repeat every five months.
 fn civil(days: u64) -> (u64, u64, u64) {
     let shifted = days + DAYS_BEFORE_1970;
     let (era, of_era) = (shifted / DAYS_PER_ERA, shifted % DAYS_PER_ERA);

@@ -4,14 +4,14 @@ use super::{AppId, GroupId, State, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Longest name of a user in bytes.
+/// Maximum length of a user name in bytes.
 const USER_NAME_BYTES_MAX: usize = 64;
 
 /// A user's role in a group. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// See apps, and the output of their tasks.
+    /// View apps and their task logs.
     View,
     /// Change apps and their data.
     Operate,
@@ -40,7 +40,7 @@ pub struct UserToken {
     /// The token's hash, in hexadecimal.
     pub sha256: String,
     pub created_at: Time,
-    /// `None`: it lasts until it is removed.
+    /// `None` if the token never expires.
     pub expires_at: Option<Time>,
 }
 
@@ -66,7 +66,7 @@ impl User {
     }
 }
 
-/// Whether a text can be the name of a user or a token.
+/// Returns whether the text is a valid user or token name.
 pub fn is_user_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@');
     // Names of only dots are rejected, because they are relative segments in a URL.
@@ -85,7 +85,7 @@ pub fn role_at(rights: &Permissions, path: &str) -> Option<Role> {
 }
 
 impl State {
-    /// Like [`State::filtered_for`], and with the user's own record.
+    /// Like [`State::filtered_for`], but also includes the user's own record.
     pub fn filtered_for_user(&self, name: &str, rights: &Permissions) -> State {
         let mut seen = self.filtered_for(rights);
         seen.users.extend(self.users.get(name).map(|user| (name.to_string(), user.clone())));

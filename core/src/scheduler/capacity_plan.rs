@@ -1,5 +1,5 @@
-//! Simulates placements using the agents' capacity according to the state instead of live offers,
-//! and checks whether an agent still suits a running task.
+//! Simulates placements from the agents' capacity in the state instead of from live offers, and
+//! checks whether an agent is still suitable for a running task.
 
 use super::constraint::{self, Host, Rules, Tally};
 use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, enrich_offers, place};
@@ -9,7 +9,7 @@ use crate::model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks whether one agent suits apps.
+/// Checks whether an agent meets the requirements of apps.
 pub(crate) struct AgentFit {
     attributes: BTreeMap<String, String>,
     roles: BTreeSet<String>,
@@ -21,8 +21,8 @@ impl AgentFit {
         Self { attributes, roles, rules: Rules::default() }
     }
 
-    /// The first requirement of an app that the agent does not meet, as text; `None` if it meets
-    /// all. Only requirements on the agent itself count, not those that compare the app's tasks.
+    /// Describes the first app requirement that the agent violates, if any. Only requirements on
+    /// the agent itself are checked, not constraints between the app's tasks.
     pub fn first_violation(&mut self, app: &App, host: &str) -> Option<String> {
         if !accepts_role(app, &self.roles) {
             return Some("its agent lends to none of the app's roles".into());
@@ -45,7 +45,7 @@ impl AgentFit {
 pub(crate) struct CapacityPlan<'a> {
     state: &'a State,
     offers: Vec<Offer>,
-    /// Host ports promised, by agent.
+    /// The host ports reserved by the plan, by agent.
     ports: BTreeMap<AgentId, Vec<u16>>,
     /// Where instances without a task would be placed.
     landings: Vec<PlannedPlacement<'a>>,
@@ -64,13 +64,14 @@ pub(crate) struct ReserveOutcome {
     /// How many instances of the app without a task would be placed, including those of earlier
     /// requests.
     pub landing: u32,
-    /// Why one more does not fit on each agent; empty if all requested instances fit.
+    /// For each agent, the reasons why another instance does not fit; empty if all requested
+    /// instances fit.
     pub blockers: Vec<(AgentId, Vec<Reason>)>,
 }
 
 impl<'a> CapacityPlan<'a> {
-    /// Make a plan. Instances that already wait are placed first, whatever their delay, and also
-    /// those that will wait because a task of their app is stopping.
+    /// Builds a plan. Pending instances are placed first, regardless of their launch delay, along
+    /// with the replacements of tasks that are still stopping.
     pub fn of(state: &'a State) -> Self {
         let offers = offers_by_state(state);
         let mut plan = Self { state, offers, ports: BTreeMap::new(), landings: Vec::new() };
@@ -80,7 +81,7 @@ impl<'a> CapacityPlan<'a> {
         plan
     }
 
-    /// Reserve room in the plan for `count` more instances of an app in the state.
+    /// Reserves capacity in the plan for `count` more instances of an existing app.
     pub fn reserve(&mut self, app: &'a App, count: u32) -> ReserveOutcome {
         let demand = extra_demand(self.state, app, None);
         let placed = self.landings.iter().filter(|landing| landing.app.id == app.id);
@@ -112,7 +113,8 @@ impl<'a> CapacityPlan<'a> {
         &self.landings
     }
 
-    /// Place demands and subtract what they take. Returns the reasons against the last refused one.
+    /// Places demands and subtracts their resources. Returns the reasons why the last rejected
+    /// demand did not fit.
     fn place(&mut self, demands: &[Demand<'a>]) -> Vec<(AgentId, Vec<Reason>)> {
         if demands.is_empty() {
             return Vec::new();
@@ -149,8 +151,8 @@ impl<'a> CapacityPlan<'a> {
     }
 }
 
-/// A demand for one more instance of an app, beside its tasks that stay: all except the misplaced
-/// ones and the one that `leaves`.
+/// Builds a demand for one more instance of an app. Constraints are evaluated against the app's
+/// tasks, except for misplaced tasks and the task of `leaves`.
 fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> Demand<'a> {
     let stays = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != leaves;
     let tasks = state.instances_of(&app.id).filter(stays).filter_map(|i| i.task.as_ref());
@@ -167,8 +169,8 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>)
     }
 }
 
-/// Demands of instances that the deployer will create in its next pass: for apps whose old task
-/// stops before the new instance is made.
+/// Returns demands for the instances that the deployer will create in its next pass, for apps whose
+/// old task stops before its replacement is created.
 fn missing(state: &State) -> Vec<Demand<'_>> {
     let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
     let counts = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
@@ -179,7 +181,7 @@ fn missing(state: &State) -> Vec<Demand<'_>> {
     for (id, record) in &state.apps {
         let have = wanted.get(id).copied().unwrap_or_default();
         let missing = record.app.instances.saturating_sub(have).min(INSTANCES_CONSIDERED_MAX);
-        // Apps with volumes have their room reserved already.
+        // Apps with volumes already have their capacity reserved.
         if missing == 0 || record.app.is_resident() {
             continue;
         }

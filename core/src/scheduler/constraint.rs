@@ -27,7 +27,7 @@ pub(crate) fn field_value<'a>(
     }
 }
 
-/// The places of one app's tasks, in the order of placing.
+/// The placements of an app's tasks, in placement order.
 #[derive(Default)]
 pub(super) struct Tally {
     placed: Vec<TaskPlace>,
@@ -100,7 +100,8 @@ impl Rules {
         }
     }
 
-    /// Match the whole value; `None` if the pattern does not compile, or takes too long.
+    /// Matches the whole value. Returns `None` if the pattern is invalid or exceeds the
+    /// backtracking limit.
     fn matches(&mut self, pattern: &str, value: &str) -> Option<bool> {
         let pattern =
             self.compiled.entry(pattern.to_string()).or_insert_with(|| Pattern::new(pattern).ok());
@@ -108,8 +109,8 @@ impl Rules {
     }
 }
 
-/// GROUP_BY: a new group is always accepted; a known group only once there are as many groups as
-/// wanted, and only if it is one of the smallest.
+/// Evaluates `GROUP_BY`. A new group is always accepted. An existing group is accepted only once
+/// the desired number of groups exists, and only if it is among the smallest.
 fn spreads(wanted: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
     let groups_wanted = match wanted.map(|w| w.trim().parse::<u64>()) {
         None => 0,
@@ -124,8 +125,8 @@ fn spreads(wanted: Option<&str>, field: &str, value: &str, tally: &Tally) -> boo
     groups.len() as u64 >= groups_wanted && groups.values().min() == Some(here)
 }
 
-/// An attribute as Marathon prints it: a scalar with at most three decimals and no trailing zeros;
-/// ranges, sets and text as they are.
+/// Formats an attribute as Marathon does: scalars get at most three decimals and no trailing zeros,
+/// while ranges, sets and text are unchanged.
 fn printed(text: &str) -> Cow<'_, str> {
     let Some(thousandths) = decimal(text) else { return Cow::Borrowed(text) };
     let sign = if thousandths < 0 { "-" } else { "" };
@@ -134,7 +135,8 @@ fn printed(text: &str) -> Cow<'_, str> {
     Cow::Owned(number.trim_end_matches('0').trim_end_matches('.').to_string())
 }
 
-/// Thousandths of a plain decimal number, rounded half to even as Marathon prints scalars.
+/// Parses a plain decimal number into thousandths, rounding half to even as Marathon does for
+/// scalars.
 fn decimal(text: &str) -> Option<i128> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),

@@ -1,4 +1,4 @@
-//! Devices of one offer: which are free, and which one each request gets.
+//! Allocates an offer's devices to device requests.
 
 use super::Reason;
 use crate::model::{DeviceRequest, HeldDevice, Offer, OfferedDevice};
@@ -14,8 +14,7 @@ impl<'a> FreeDevices<'a> {
         Self { devices: offer.devices.iter().map(|device| (device, taken(device))).collect() }
     }
 
-    /// Check that a task with these requests can get its devices; an error lists the requests that
-    /// cannot be met.
+    /// Checks that all requests can be satisfied. The error lists those that cannot.
     pub fn check(&self, requests: &[DeviceRequest]) -> Result<(), Vec<Reason>> {
         if requests.is_empty() {
             return Ok(());
@@ -30,7 +29,7 @@ impl<'a> FreeDevices<'a> {
         if missing.is_empty() { Ok(()) } else { Err(missing) }
     }
 
-    /// Take devices for requests that [`FreeDevices::check`] accepted, in their order.
+    /// Allocates devices, in request order, for requests that [`FreeDevices::check`] accepted.
     pub fn take(&mut self, requests: &[DeviceRequest]) -> Vec<HeldDevice> {
         let mut held = Vec::new();
         for at in self.serve(requests).into_iter().flatten() {
@@ -41,8 +40,8 @@ impl<'a> FreeDevices<'a> {
         held
     }
 
-    /// The device for each request. If a device suits two requests, the request without another
-    /// choice gets it: the order in which requests are written must not make one fail.
+    /// Matches a device to each request. A device that fits two requests goes to the request
+    /// without an alternative, so that the order of the requests cannot cause a failure.
     fn serve(&self, requests: &[DeviceRequest]) -> Vec<Option<usize>> {
         let mut served = vec![None; requests.len()];
         for request in 0..requests.len() {
@@ -52,7 +51,7 @@ impl<'a> FreeDevices<'a> {
         served
     }
 
-    /// Find a device for one request; if necessary, give another request a different device.
+    /// Finds a device for a request, reassigning other requests if necessary.
     fn assign(
         &self,
         requests: &[DeviceRequest],

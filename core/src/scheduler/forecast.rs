@@ -10,21 +10,21 @@ use crate::model::{
 };
 use std::collections::BTreeMap;
 
-/// Largest number of instances considered: a mistyped count of millions must not keep the leader
-/// busy.
+/// Maximum number of instances considered, so that a mistyped count of millions cannot keep the
+/// leader busy.
 pub const INSTANCES_CONSIDERED_MAX: u32 = 1000;
 
-/// The prediction for the instances of an app that are not placed yet.
+/// The predicted placement of an app's unscheduled instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forecast {
-    /// Instances that need a place.
+    /// The number of instances to place.
     pub desired: u32,
     /// How many of them each agent would get.
     pub placements: BTreeMap<AgentId, u32>,
-    /// Instances that would get no place.
+    /// The number of instances that would not fit.
     pub unplaced: u32,
-    /// Why one more does not fit on each agent, in the order of [`Reason::FUNNEL`]; empty if all
-    /// get a place.
+    /// For each agent, the reasons why another instance does not fit, in the order of
+    /// [`Reason::FUNNEL`]; empty if all instances fit.
     pub blockers: Vec<(AgentId, Vec<Reason>)>,
     /// Agents without a current offer, because they are unreachable or reconnecting.
     pub silent: Vec<AgentId>,
@@ -38,8 +38,8 @@ pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     simulate(state, offers, app, (kept, replaced), wanted)
 }
 
-/// Predict where the instances that wait now would be placed. Tasks that a change replaces keep
-/// their resources until they are stopped: the new instances wait at the same time.
+/// Predicts where the pending instances would be placed. Tasks that are being replaced hold their
+/// resources until they have stopped, so new instances may have to wait for them.
 pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
     let (kept, stopping): (Vec<_>, Vec<_>) = placed.partition(|i| i.goal == Goal::Running);
@@ -85,13 +85,14 @@ fn simulate(
         *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
     }
     forecast.unplaced = u32::try_from(placement.refused.len()).unwrap_or(u32::MAX);
-    // When the last instance was refused, the cluster was at its fullest.
+    // Use the reasons for the last rejected instance, when the cluster was fullest.
     forecast.blockers =
         placement.refused.into_iter().last().map(|r| r.per_agent).unwrap_or_default();
     forecast
 }
 
-/// Placed instances that this definition keeps, and those that it replaces.
+/// Splits the scheduled instances into those that this definition retains and those that it
+/// replaces.
 fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Instance>) {
     let current = state.apps.get(&app.id).map(|record| &record.app);
     let same = current.filter(|current| current.has_config_of(app));
@@ -99,7 +100,7 @@ fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Inst
     placed.partition(|i| i.goal == Goal::Running && same.is_some() && state.is_current(i))
 }
 
-/// Reservations of the app that none of `kept` uses: its next tasks go there.
+/// Returns the app's reservations that no instance in `kept` uses. Its next tasks are placed there.
 fn idle<'a>(
     state: &'a State,
     app: &'a App,
@@ -123,7 +124,7 @@ fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
     }
 }
 
-/// Where instances run, in the order of placing.
+/// Returns the placements of instances, in placement order.
 fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlace> {
     let mut tasks: Vec<_> = instances.iter().filter_map(|i| i.task.as_ref()).collect();
     tasks.sort_by_key(|task| task.staged_at);

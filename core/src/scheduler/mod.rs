@@ -31,11 +31,11 @@ use ports::FreePorts;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Settings for the caller.
+/// Scheduler settings supplied by the caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// Where the choice of dynamic ports starts, so that a port that was just freed is not reused
-    /// at once.
+    /// The starting offset for dynamic port allocation, so that a port that was just freed is not
+    /// reused immediately.
     pub port_seed: u64,
 }
 
@@ -50,11 +50,12 @@ pub struct Placement {
 pub struct Unplaced {
     pub instance_id: InstanceId,
     pub app_id: AppId,
-    /// The agent of every offer with all reasons against it, in the order of [`Reason::FUNNEL`].
+    /// For each offer, its agent and all reasons for declining it, in the order of
+    /// [`Reason::FUNNEL`].
     pub per_agent: Vec<(AgentId, Vec<Reason>)>,
 }
 
-/// An offer and its remaining room.
+/// An offer and its remaining capacity.
 struct OpenOffer<'a> {
     offer: &'a Offer,
     free: Resources,
@@ -62,12 +63,12 @@ struct OpenOffer<'a> {
     devices: FreeDevices<'a>,
 }
 
-/// Choose a place for each demand: preferably where its app did not fail before, then on the host
-/// with the fewest tasks of the app, then on the one with most free.
+/// Chooses an agent for each demand. It prefers agents on which the app has not failed, then those
+/// with the fewest tasks of the app, then those with the most free resources.
 ///
-/// All demands of one configuration of an app are assumed to have the same `placed`.
+/// All demands for the same configuration of an app are assumed to have the same `placed`.
 pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Placement {
-    // A port that one demand asks for by number is not given to another one that takes any port.
+    // A port that any demand requests by number is never allocated as a dynamic port.
     let named: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
     let mut open: Vec<OpenOffer<'_>> = offers
@@ -151,7 +152,8 @@ fn choose(
     best.map(|(_, index)| index).ok_or(objections)
 }
 
-/// The roles whose resources an app accepts: those that it names, else its own role and `*`.
+/// Returns the roles whose resources an app accepts: its `acceptedResourceRoles` if set, otherwise
+/// its own role and `*`.
 fn accepted_roles(app: &App) -> impl Iterator<Item = &str> {
     let named = app.accepted_resource_roles.iter().flatten().map(String::as_str);
     let usual = app.accepted_resource_roles.is_none();
@@ -173,14 +175,14 @@ pub(crate) fn accepts(app: &App, place: &TaskPlace, placed: &[TaskPlace]) -> boo
     app.constraints.iter().all(|rule| rules.is_satisfied(rule, host, &tally))
 }
 
-/// How much is free, as the sum of the shares of CPU and memory, relative to the agent with most
-/// free.
+/// Scores free capacity as the sum of free CPU and free memory, each relative to the maximum among
+/// all agents.
 fn free_score(free: &Resources, most: &Resources) -> u128 {
     let share = |part: u64, whole: u64| u128::from(part) * 1_000_000 / u128::from(whole.max(1));
     share(free.cpus_milli, most.cpus_milli) + share(free.mem_bytes, most.mem_bytes)
 }
 
-/// All reasons against an offer, in the order of Marathon's funnel.
+/// Returns all reasons for declining an offer, in the order in which Marathon checks them.
 fn reasons_against(
     open: &OpenOffer<'_>,
     demand: &Demand<'_>,

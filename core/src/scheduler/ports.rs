@@ -1,4 +1,4 @@
-//! Host ports of one offer: which are free, and which are given next.
+//! Allocates host ports from an offer.
 
 use super::Reason;
 use crate::model::{Demand, Offer, PortRange, PortRequest, Protocol, State, without_ports};
@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 
 /// Free ports of an offer during placement.
 pub(super) struct FreePorts {
-    /// All free ports, for requests for a certain port.
+    /// All free ports, for fixed port requests.
     all: Vec<PortRange>,
-    /// Ports for requests that accept any: `all` without the ports that some demand asks for by
-    /// number.
+    /// The ports for dynamic requests: `all` minus the ports that any demand requests by number.
     any: Vec<PortRange>,
-    /// The position in `any` of the next choice; a taken port is removed, so that the next one
-    /// follows.
+    /// The index in `any` of the next allocation. An allocated port is removed, so the index then
+    /// points to the following port.
     start: u64,
     /// Ports on which the node itself listens.
     own: Vec<u16>,
@@ -47,7 +46,7 @@ impl FreePorts {
         Err(Reason::InsufficientPorts { wanted, missing, own })
     }
 
-    /// Take ports for requests that [`FreePorts::check`] accepted.
+    /// Allocates ports for requests that [`FreePorts::check`] accepted.
     pub fn take(&mut self, requests: &[PortRequest]) -> Vec<u16> {
         let mut taken = Vec::new();
         for request in requests {
@@ -91,12 +90,11 @@ pub fn enrich_offers(state: &State, mut offers: Vec<Offer>, demands: &[Demand<'_
     with_fixed_ports(state, offers, demands)
 }
 
-/// Add to offers the fixed ports that demands ask for outside the ranges of their agents, if no
-/// task holds them.
+/// Adds requested fixed ports outside an agent's ranges to its offer, unless a task holds them.
 ///
-/// Mesos offers no port outside the range, so an app with `hostPort: 80` would wait for ever even
-/// if port 80 is free; users of Docker expect that to work. A number inside the range is left as
-/// the agent offers it: the agent knows what listens there.
+/// Mesos never offers ports outside the range, so an app with `hostPort: 80` would stay pending
+/// forever even if port 80 is free, while Docker users expect it to work. Ports inside the range
+/// are left as offered, because the agent knows which of them are in use.
 pub(super) fn with_fixed_ports(
     state: &State,
     mut offers: Vec<Offer>,

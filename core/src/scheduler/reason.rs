@@ -1,5 +1,4 @@
-//! Why an offer does not suit an instance: Marathon's list of reasons (section 2.5 of its
-//! contract).
+//! The reasons for declining an offer, based on Marathon's list (section 2.5 of its contract).
 
 use crate::model::{BYTES_PER_MIB, Permission, ROLE_ANY};
 
@@ -28,11 +27,12 @@ pub enum Reason {
     NoCorrespondingReservationFound {
         host: String,
     },
-    /// The agent `host` is drained.
+    /// The agent `host` is draining.
     AgentMaintenance {
         host: String,
     },
-    /// Marathon has no name for this; it is reported as an unfulfilled constraint, for a while.
+    /// A task of the app is migrating off this agent. Marathon has no name for this temporary
+    /// condition; it is reported as an unfulfilled constraint.
     TaskMigrating,
     InsufficientCpus {
         need_milli: u64,
@@ -50,7 +50,8 @@ pub enum Reason {
         need: u32,
         free: u32,
     },
-    /// `wanted` ports in all; `missing` lists the fixed ports that are not free.
+    /// `wanted` is the total number of ports requested, and `missing` lists the fixed ports that
+    /// are not free.
     InsufficientPorts {
         wanted: u32,
         missing: Vec<u16>,
@@ -106,7 +107,7 @@ impl Reason {
         }
     }
 
-    /// Explain to a user what is missing, and how much.
+    /// Describes what is missing, and by how much.
     pub fn describe(&self) -> String {
         match self {
             Reason::UnfulfilledRole { accepted, roles } => {
@@ -162,7 +163,7 @@ impl Reason {
         }
     }
 
-    /// Tell a user the smallest change that would remove this reason.
+    /// Suggests the smallest change that would resolve this reason.
     pub fn smallest_change(&self) -> String {
         match self {
             Reason::UnfulfilledRole { roles, .. } => {
@@ -229,7 +230,7 @@ fn list(roles: &[String]) -> String {
     if roles.is_empty() { ROLE_ANY.to_string() } else { roles.join(", ") }
 }
 
-/// The text for both ways out: lower the demand to the free amount, or free the missing amount.
+/// Suggests both remedies: lowering the request to the free amount, or freeing the missing amount.
 fn shortage_remedy(field: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
     let missing = up(need.saturating_sub(free), unit);
     // Rounded down, so that the demand fits.
@@ -249,17 +250,17 @@ fn describe_shortage(what: &str, need: u64, free: u64, unit: u64, name: &str) ->
     )
 }
 
-/// From this many units on, decimals are of no use to a reader.
+/// Amounts of at least this many units are shown without decimals.
 const WHOLE_FROM: u128 = 100;
 
-/// `value / unit`, rounded up: with decimals if the value is small.
+/// Formats `value / unit`, rounded up. Small values keep their decimals.
 fn up(value: u64, unit: u64) -> String {
     let thousandths = (u128::from(value) * 1000).div_ceil(u128::from(unit));
     let whole = thousandths.div_ceil(1000);
     if whole >= WHOLE_FROM { whole.to_string() } else { decimal(thousandths) }
 }
 
-/// `value / unit`, rounded down in the same way.
+/// Like [`up`], but rounds down.
 fn down(value: u64, unit: u64) -> String {
     let thousandths = u128::from(value) * 1000 / u128::from(unit);
     let whole = thousandths / 1000;

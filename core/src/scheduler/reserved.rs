@@ -1,9 +1,9 @@
-//! Removes the room that is reserved for volumes from offers.
+//! Subtracts the disk space reserved for volumes from offers.
 
 use crate::model::{Offer, State};
 
-/// Subtract what is reserved on each agent from its offer. An agent counts only its tasks; volumes
-/// keep their room even while no task uses them, and only the state lists those.
+/// Subtracts each agent's reservations from its offer. An agent accounts only for its tasks, but
+/// volumes stay reserved while no task uses them, and only the state lists those volumes.
 pub fn without_reserved(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> {
     let reserved = state.reserved();
     for offer in &mut offers {

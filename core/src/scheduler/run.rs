@@ -3,7 +3,7 @@
 use super::{Offer, forecast_pending};
 use crate::model::{Instance, State, Time};
 
-/// Empty for a run that has a task, or gets one now.
+/// Returns why a run is pending; empty if the run has a task or can be scheduled now.
 pub fn run_pending_reason(state: &State, offers: Vec<Offer>, one: &Instance, now: Time) -> String {
     let Some(run) = one.owner.run().filter(|_| one.task.is_none()) else { return String::new() };
     if let Some(failed) = &run.failed {

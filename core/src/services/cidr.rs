@@ -1,4 +1,4 @@
-//! IP networks, as allow-lists name them.
+//! IP networks for allow-lists.
 
 use ::core::net::IpAddr;
 
@@ -10,7 +10,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// `10.0.0.0/8`, or a single address.
+    /// Parses a network such as `10.0.0.0/8`, or a single address.
     pub fn parse(text: &str) -> Option<Cidr> {
         let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
         let ip: IpAddr = ip.parse().ok()?;
@@ -19,7 +19,8 @@ impl Cidr {
         Some(Cidr { ip, bits })
     }
 
-    /// Whether an allow-list admits a client. An empty list admits all; an invalid entry, none.
+    /// Returns whether an allow-list admits a client. An empty list admits all clients, and an
+    /// invalid entry matches none.
     pub fn list_admits(list: &[String], client: IpAddr) -> bool {
         list.is_empty()
             || list.iter().filter_map(|text| Cidr::parse(text)).any(|net| net.holds(client))

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 pub const ZONE: &str = "mesos";
 /// The suffix of VIP names, as in DC/OS.
 const VIP_ZONE: &str = ".marathon.l4lb.thisdcos.directory";
-/// The one framework.
+/// The name of the only framework.
 const FRAMEWORK: &str = "marathon";
 /// Maximum length of a DNS label in bytes.
 const LABEL_MAX: usize = 63;
-/// Characters of a task's name that tell it from the others of its app.
+/// The length of the hash that distinguishes a task's name from those of the app's other tasks.
 const HASH_CHARS: usize = 5;
 
 /// The target of an SRV record: a task's own name with its address and port.
@@ -42,7 +42,7 @@ impl DnsRecords {
         DnsRecords { table, apps }
     }
 
-    /// The table that the names are of.
+    /// Returns the underlying service table.
     pub fn table(&self) -> &ServiceTable {
         &self.table
     }
@@ -63,7 +63,7 @@ impl DnsRecords {
             .any(|vip| vip.name == name)
     }
 
-    /// The addresses of a name, each once; `None`: there is no such name.
+    /// Resolves a name to its distinct addresses. Returns `None` if the name does not exist.
     pub fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
         let parts = parts(name);
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -88,8 +88,8 @@ impl DnsRecords {
         Some(found)
     }
 
-    /// The tasks of an SRV name: `_web._tcp.marathon.mesos`, or `_http._web._tcp.marathon.mesos` for a port
-    /// with a name. `None`: there is no such name.
+    /// Resolves an SRV name: `_web._tcp.marathon.mesos`, or `_http._web._tcp.marathon.mesos` for a
+    /// named port. Returns `None` if the name does not exist.
     pub fn targets(&self, name: &str) -> Option<Vec<SrvTarget>> {
         let parts = parts(name);
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -145,7 +145,7 @@ impl DnsRecords {
         self.table.nodes.iter().filter(|node| wanted(node)).map(|node| node.ip).collect()
     }
 
-    /// `master0` and so on.
+    /// Resolves `master0`, `master1` and so on.
     fn master(&self, name: &str) -> Option<IpAddr> {
         let number: usize = name.strip_prefix("master")?.parse().ok()?;
         self.nodes(|node| node.master).get(number).copied()
@@ -165,10 +165,10 @@ impl DnsRecords {
         self.services(label).is_some_and(|mut services| services.all(sleeps))
     }
 
-    /// The task with a name of its own, whether it is ready or not.
+    /// Finds a task by its DNS label, whether or not it is ready.
     fn task(&self, label: &str) -> Option<&Backend> {
         let (app, _) = label.strip_suffix("-s0")?.rsplit_once('-')?;
-        // In the name of a task, that of its app may be cut.
+        // The app's label may be truncated within a task's label.
         let apps = self.apps.range(app.to_string()..);
         let apps = apps.take_while(|(name, _)| name.starts_with(app)).flat_map(|(name, ids)| {
             let services = ids.iter().filter_map(|id| self.table.services.get(id));
@@ -187,13 +187,13 @@ fn speaks(port: Protocol, protocol: &str) -> bool {
     port == Protocol::UdpTcp || port.as_str() == protocol
 }
 
-/// The parts of a name in lower case, without a dot at its end.
+/// Splits a name into lowercase labels, ignoring a trailing dot.
 fn parts(name: &str) -> Vec<String> {
     let name = name.strip_suffix('.').unwrap_or(name);
     name.split('.').map(str::to_ascii_lowercase).collect()
 }
 
-/// The name of an app: the parts of its path from the last to the first, with `-` between them.
+/// Returns an app's DNS label: its path segments in reverse order, joined with `-`.
 pub fn label_of(id: &AppId) -> String {
     let mut parts: Vec<&str> = id.as_str().split('/').filter(|part| !part.is_empty()).collect();
     parts.reverse();

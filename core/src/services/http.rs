@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HttpRoute {
-    /// In lower case; not empty.
+    /// Lowercase host names; never empty.
     pub hosts: Vec<String>,
     /// Path prefixes; empty matches any path.
     pub paths: Vec<String>,
@@ -22,18 +22,18 @@ pub struct HttpRoute {
     pub to_https: bool,
     /// Pin each client to a task with a cookie.
     pub sticky: bool,
-    /// Tell browsers to use TLS from now on.
+    /// Send an HSTS header, so that browsers keep using TLS.
     pub hsts: bool,
     pub user: Option<HttpUser>,
-    /// Removed from the beginning of the path.
+    /// The prefix to strip from the request path.
     pub strip: Option<String>,
-    /// Replaces the task's own root in its redirects.
+    /// The path that replaces the task's root in its redirects.
     pub location: Option<String>,
-    /// Where requests for `/` are sent.
+    /// The redirect target for requests to `/`.
     pub start: Option<String>,
     /// The secret with the certificate for HTTPS.
     pub certificate: Option<String>,
-    /// Networks of clients, as written; empty: all.
+    /// The allowed client networks, unparsed; empty allows all.
     pub clients: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ pub struct HttpUser {
 }
 
 impl HttpRoute {
-    /// The route of the port with this index; `None`: it has none.
+    /// Returns the route of the port with this index, if it has one.
     pub fn of(labels: &BTreeMap<String, String>, index: usize) -> Option<HttpRoute> {
         let get = |name| label(labels, index, name);
         let is = |name| get(name).is_some_and(is_true);
@@ -81,7 +81,7 @@ impl HttpRoute {
         let weight = get("BACKEND_WEIGHT").and_then(|weight| weight.parse().ok()).unwrap_or(0);
         Some(HttpRoute {
             hosts,
-            // A route for a part of a host comes before that for all of it.
+            // A route with a path takes precedence over a route for the whole host.
             weight: if weight == 0 && !paths.is_empty() { 1 } else { weight },
             paths,
             any_case,
@@ -127,7 +127,8 @@ pub(super) fn allowed_networks(labels: &BTreeMap<String, String>, index: usize) 
     list.split_whitespace().map(str::to_string).collect()
 }
 
-/// A host name as clients send it: in lower case, and with Punycode for other than ASCII.
+/// Normalizes a host name to the form that clients send: lowercase, with non-ASCII labels in
+/// Punycode.
 fn ascii_host(host: &str) -> String {
     let encode = |label: &str| match idna::punycode::encode_str(label) {
         Some(encoded) if !label.is_ascii() => format!("xn--{encoded}"),
@@ -174,7 +175,7 @@ impl<T: Clone> HttpRoutes<T> {
         }
     }
 
-    /// Call it after the last route was added.
+    /// Sorts the routes by priority. Must be called after the last route is added.
     pub fn sort(&mut self) {
         for routes in self.0.values_mut() {
             routes.sort_by(|one, other| {
@@ -246,7 +247,7 @@ mod tests {
         {
             assert_eq!(route(none), None, "{none:?}");
         }
-        // Nobody knows the password, so nobody gets in.
+        // A malformed label yields an empty hash, so every login is rejected.
         let secret = route(&[("VHOST", "a"), ("AUTH", "joe")]).expect("a route");
         assert_eq!(secret.user.expect("a user").password, "");
     }

@@ -49,7 +49,7 @@ pub struct NodeAddress {
 pub struct Service {
     /// In the order of the tasks' ports.
     pub ports: Vec<ServicePort>,
-    /// The tasks that run, oldest id first.
+    /// The running tasks, oldest id first.
     pub backends: Vec<Backend>,
 }
 
@@ -59,7 +59,7 @@ pub struct ServicePort {
     pub protocol: Protocol,
     /// Marathon's `servicePort`; 0 for pods, which have none.
     pub number: u16,
-    /// Further ports, by DC/OS's labels.
+    /// Additional ports from DC/OS VIP labels.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vips: Vec<Vip>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -87,7 +87,7 @@ pub struct Backend {
     /// The task's host ports, in definition order.
     pub ports: Vec<u16>,
     pub readiness: Readiness,
-    /// Its share of the connections, compared with the other tasks of the app.
+    /// The task's share of connections, relative to the app's other tasks.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub weight: u32,
 }
@@ -100,13 +100,13 @@ fn is_one(weight: &u32) -> bool {
     *weight == 1
 }
 
-/// Whether a task may get requests.
+/// Whether a task may receive traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Readiness {
-    /// It runs, and its checks have not succeeded yet, or fail.
+    /// The task is running, but its checks have not passed yet or are failing.
     Starting,
     Ready,
-    /// It is about to be stopped.
+    /// The task is about to be stopped.
     Draining,
 }
 
@@ -187,7 +187,8 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     own
 }
 
-/// A running task, and when it will be ready if only time is missing.
+/// Returns the backend for a running task and, if it only needs to run for longer, when it will be
+/// ready.
 fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Option<Time>)> {
     let task = instance.task.as_ref().filter(|task| task.state == TaskState::Running)?;
     if state.is_unreachable(task) {
@@ -200,7 +201,8 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
     Some((Backend { task_id: task.id.clone(), ip, ports, readiness, weight: 1 }, ready_at))
 }
 
-/// The ports of a task in the order of the present definition; 0 where it was started without that one.
+/// Returns a task's ports in the order of the current definition, with 0 for ports that the task
+/// was started without.
 fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     let (Some(record), Some(own)) = (state.apps.get(&instance.app_id), state.app_of(instance))
     else {
@@ -216,7 +218,7 @@ fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     };
     let place = |(at, port): (usize, &ServicePort)| {
         let named = then.iter().position(|other| same(port, other));
-        // An app whose only port has another number now.
+        // The app has a single port, whose number has changed.
         let place = named.or((now.len() == 1 && then.len() == 1).then_some(at));
         place.and_then(|place| task.ports.get(place)).copied().unwrap_or(0)
     };

@@ -23,10 +23,10 @@ pub struct PortOptions {
     pub balance: Balance,
     /// Send the client's address to the task (PROXY protocol, version 1).
     pub tells_client: bool,
-    /// Without a running task, connections and requests start one and wait for it.
+    /// If no task is running, connections and requests start a task and wait for it.
     #[serde(skip_serializing_if = "is_false")]
     pub wakes: bool,
-    /// They also wait until the task is ready, because the app has checks.
+    /// Clients also wait until that task is ready, because the app has checks.
     #[serde(skip_serializing_if = "is_false")]
     pub awaits_checks: bool,
     /// Clients outside the cluster can use only the HTTP route, not the service port.
@@ -71,7 +71,7 @@ pub enum Balance {
     Client,
 }
 
-/// A virtual address, as DC/OS's label `VIP_0` names it: `/name:port` or `address:port`.
+/// A virtual address from a DC/OS label such as `VIP_0`: `/name:port` or `address:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Vip {
     pub name: String,
@@ -108,7 +108,7 @@ impl ServicePort {
     fn with_labels(self, index: usize, app: &Labels, own: &Labels) -> ServicePort {
         let vips = own.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
         let (mut options, route) = (options(app, own).0, HttpRoute::of(app, index));
-        // A plain TCP port would bypass the route's password, so it is open only on request.
+        // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
         let explicit = own.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
         let guarded = route.as_ref().is_some_and(|route| route.user.is_some());
         options.route_only |= (guarded && !explicit) || http::is_disabled(app, index);
@@ -160,7 +160,7 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
     (options, bad)
 }
 
-/// The ports of an app or a pod, in the order in which its tasks have them.
+/// Returns the ports of an app or a pod, in the order of its tasks' ports.
 pub(super) fn ports(app: &App) -> Vec<ServicePort> {
     let mut ports = labelled_ports(app);
     for port in &mut ports {
@@ -210,7 +210,8 @@ struct PortOwner<'a> {
 }
 
 impl<'a> PortOwners<'a> {
-    /// The oldest app keeps a port. Apps that name the same virtual address share it.
+    /// Assigns each port to the oldest app that uses it. Apps with the same virtual address share
+    /// the port.
     pub fn of(state: &State, ports: &'a BTreeMap<&'a AppId, Vec<ServicePort>>) -> PortOwners<'a> {
         let mut holders = PortOwners::default();
         for (app, ports) in ports {
@@ -235,7 +236,7 @@ impl<'a> PortOwners<'a> {
         holders
     }
 
-    /// The numbers of a port that another app has, with that app.
+    /// Returns the numbers of `port` that another app owns, each with its owner.
     pub fn taken(&self, app: &AppId, port: &ServicePort) -> BTreeMap<u16, AppId> {
         let mut taken = BTreeMap::new();
         for number in port.numbers() {

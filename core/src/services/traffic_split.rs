@@ -7,7 +7,7 @@ use crate::model::{App, Rollout, RolloutKind};
 
 const WHOLE: u32 = 100;
 
-/// A task, and whether it is of the new version.
+/// A backend, and whether it runs the new version.
 pub(super) type Versioned = (Backend, bool);
 
 /// Sets the backend weights of an app during a rollout.

@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::model::{AGENT_SETTINGS_MAX, AgentChange, AgentId, Goal, InstanceId, State};
 use crate::scheduler;
 
-/// Change the settings of an agent.
+/// Changes an agent's settings.
 pub(super) fn change(
     state: &mut State,
     agent_id: &AgentId,
@@ -18,7 +18,7 @@ pub(super) fn change(
     let mut settings = state.agent_settings.get(agent_id).cloned().unwrap_or_default();
     for (name, value) in &change.attributes {
         match value {
-            // An attribute that the agent does not report needs no entry to be absent.
+            // No override is needed to remove an attribute that the agent does not report.
             None if !agent.attributes.contains_key(name) => settings.attributes.remove(name),
             value => settings.attributes.insert(name.clone(), value.clone()),
         };

@@ -1,4 +1,4 @@
-//! Create, change, restart and remove apps: one deployment for each command.
+//! Creates, changes, restarts and removes apps. Each command starts one deployment.
 
 use super::deployments::DEPLOYMENTS_MAX;
 use super::draft::{Draft, draft};
@@ -15,7 +15,7 @@ use crate::scaling::is_preemptible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The changes that one command asks for.
+/// The changes that a command requests.
 pub(super) struct ChangeRequest<'a> {
     pub deployment_id: &'a DeploymentId,
     pub groups: &'a [GroupChange],
@@ -23,17 +23,18 @@ pub(super) struct ChangeRequest<'a> {
     pub force: bool,
     pub unlocks: Unlocks<'a>,
     /// The deployment that this one rolls back. Its apps get their old configurations back instead
-    /// of new ones, so tasks that still run them stay.
+    /// of new ones, so tasks that still run those configurations are not replaced.
     pub undoes: Option<RollbackOf>,
 }
 
-/// Deployments that a change cancels, besides those whose locks a forced change breaks.
+/// The deployments that a change cancels, in addition to those whose locks a forced change
+/// overrides.
 #[derive(Clone, Copy)]
 pub(super) struct Unlocks<'a> {
     /// The deployment being rolled back. It is cancelled with or without force.
     pub replaces: Option<&'a DeploymentId>,
-    /// With force, end the deployments of all named apps, not only of those that change: a rollback
-    /// must end the deployment even if it had not changed anything yet.
+    /// With force, also cancel the deployments of named apps that do not change. A rollback must
+    /// cancel a deployment even if it has not changed anything yet.
     pub unchanged: bool,
 }
 
@@ -49,7 +50,7 @@ pub(super) fn change(
     deploy_change(state, &request).map(|(_, events)| events)
 }
 
-/// Make all changes of a request as one deployment; returns its version too.
+/// Applies all changes of a request as one deployment, and returns its version and events.
 pub(super) fn deploy_change(
     state: &mut State,
     request: &ChangeRequest<'_>,
@@ -75,7 +76,7 @@ pub(super) fn deploy_change(
         return Err(Rejection::DeploymentsFull { max: DEPLOYMENTS_MAX });
     }
     let deployment = deployment(state, id, &draft, request.undoes.clone())?;
-    // From here on nothing can fail.
+    // Nothing below this point can fail.
     let mut events = Vec::new();
     for id in locks {
         if let Some(deployment) = state.deployments.remove(&id) {
@@ -118,7 +119,7 @@ fn cancellation_event(
     }
 }
 
-/// The draft of a command with its service ports and versions.
+/// Builds the draft of a command, with service ports and versions assigned.
 fn resolved_draft(
     state: &State,
     groups: &[GroupChange],
@@ -133,10 +134,10 @@ fn resolved_draft(
     Ok(draft)
 }
 
-/// The steps that these changes would take, without starting any (Marathon's `dryRun`).
+/// Returns the plan for these changes without starting a deployment (Marathon's `dryRun`).
 ///
 /// # Errors
-/// The changes would be refused; locks are ignored, because nothing is started.
+/// The changes would be rejected. Locks are ignored, because nothing is started.
 pub fn preview(
     state: &State,
     groups: &[GroupChange],
@@ -146,8 +147,8 @@ pub fn preview(
     Ok(deployment(state, &DeploymentId::new(""), &draft, None)?.plan)
 }
 
-/// The deployment that brings the tasks in line with the draft. It is planned over all apps that
-/// dependencies may connect, and stores only the apps that it acts on.
+/// Builds the deployment that brings the tasks in line with the draft. It is planned over all apps
+/// that may be connected by dependencies, but stores only the apps that it acts on.
 fn deployment(
     state: &State,
     id: &DeploymentId,
@@ -171,8 +172,8 @@ fn deployment(
     Ok(deployment)
 }
 
-/// The steps from a group to the group with a draft applied, and from both groups only the apps
-/// that are acted on.
+/// Plans the steps from `original` to the result of the draft. Also returns the original and target
+/// groups, reduced to the affected apps.
 fn planned(mut original: Group, draft: &Draft) -> Result<(Plan, Group, Group), Rejection> {
     let mut target = original.clone();
     overlay(&mut target.apps, &draft.apps);
@@ -234,8 +235,8 @@ fn create(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     let added_checks = app.health_checks.clone();
     let mut record = AppRecord::new(app);
     if let Some(gone) = state.leaving.remove(&id) {
-        // The last tasks of the old app are still stopping: they keep their definitions, so that
-        // none is taken for a task of the new app.
+        // Tasks of the removed app are still stopping. Retain their definitions so that they are
+        // not mistaken for tasks of the new app.
         record.versions = gone.versions;
         record.versions.push(gone.app);
         record.versions.retain({
@@ -254,7 +255,7 @@ fn create(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     events.push(Event::AppChanged { app_id: id, version, added_checks, removed_checks: 0 });
 }
 
-/// Remove an app from the group; its instances stay known until they have stopped.
+/// Removes an app. Its instances stay in the state until they have stopped.
 fn remove(state: &mut State, id: &AppId, events: &mut Vec<Event>) {
     let Some(record) = state.apps.remove(id) else { return };
     let removed_checks = checks_of(&record.app);

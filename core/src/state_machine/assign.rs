@@ -43,7 +43,8 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
     events
 }
 
-/// The task that an instance gets, and the reservation, if this is its first task.
+/// Validates a placement and returns the new task, plus the reservation if this is the instance's
+/// first task.
 fn check(
     state: &State,
     placed: &InstancePlacement,

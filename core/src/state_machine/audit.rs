@@ -42,7 +42,7 @@ pub(super) fn record_request(
             deeds.extend(apps.into_iter().flatten().map(|app| (app, AuditEntry::Promoted)));
         }
         Command::Decommission { ids } => {
-            // The instances may be gone by now; their ids begin with the app's.
+            // The instances may already be removed, so the app id is derived from the instance id.
             for id in ids {
                 let app = id.as_str().split_once(".instance-").map(|(app, _)| app);
                 let app = app.map(|app| AppId::new(format!("/{}", app.replace('_', "/"))));

@@ -2,11 +2,11 @@
 
 use crate::model::{BackoffStrategy, LaunchDelay, PPM, Time};
 
-/// The delay after a failure at `now`, computed from the previous delay.
+/// Computes the launch delay after a failure at `now` from the previous delay.
 ///
-/// The first delay is the initial one; each further failure multiplies it up to the maximum. A
-/// delay is forgotten if its failure is longer ago than the maximum. Nothing else lowers it: a
-/// successful launch says little about an app that fails after a minute.
+/// The first failure uses the initial delay, and each further failure multiplies it, up to the
+/// maximum. The delay resets once the last failure is older than the maximum. Nothing else lowers
+/// it, because a successful launch says little about an app that fails after a minute.
 pub(crate) fn after_failure(
     earlier: LaunchDelay,
     strategy: &BackoffStrategy,

@@ -1,10 +1,11 @@
-//! URLs to which events are posted. The API checks the form of the URLs.
+//! Event callback URLs. The API validates their format.
 
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::State;
 
-/// Largest number of callbacks: each costs the leader a queue and, while it is slow, a connection.
+/// Maximum number of callbacks. Each costs the leader a queue, and a slow callback also holds a
+/// connection.
 pub const CALLBACKS_MAX: u32 = 32;
 
 pub(super) fn add(state: &mut State, url: &str) -> Result<Vec<Event>, Rejection> {

@@ -1,4 +1,4 @@
-//! Deployments under way, and the launch delay, which deployments and users reset.
+//! Advances and cancels deployments, and resets launch delays.
 
 use super::rollouts;
 use crate::command::Rejection;
@@ -9,9 +9,9 @@ use crate::model::{
 };
 use std::sync::Arc;
 
-/// Deployments that may run at once (Marathon's `max_running_deployments`).
+/// Maximum number of concurrent deployments (Marathon's `max_running_deployments`).
 pub const DEPLOYMENTS_MAX: u32 = 100;
-/// Longer plans skip the steps that have nothing to do.
+/// Plans with more steps than this skip their no-op steps.
 const REPORTED_STEPS_MAX: usize = 100;
 
 pub(super) fn advance(
@@ -47,8 +47,8 @@ pub(super) fn advance(
         .map(|a| a.app_id.clone())
         .collect();
     for app_id in restarts {
-        // Old tasks may have failed while this step was still to come; the new configuration is not
-        // the cause (Marathon resets the delay when a restart begins).
+        // Old tasks may have failed before this step, which is not the fault of the new
+        // configuration. Marathon also resets the delay when a restart begins.
         if let Some(record) = state.apps.get_mut(&app_id) {
             record.delay = LaunchDelay::default();
         }
@@ -73,7 +73,7 @@ fn empty_steps(state: &State, deployment: &Deployment) -> u32 {
     later.take_while(|step| step.actions.iter().all(is_empty)).count() as u32
 }
 
-/// Record that the configurations of a finished deployment have worked.
+/// Marks the configurations of a finished deployment as known good.
 fn mark_known_good<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>) {
     for id in apps {
         if state.works(id)

@@ -14,14 +14,14 @@ pub(super) struct Draft {
     pub apps: BTreeMap<AppId, Option<Arc<App>>>,
     /// The touched groups after the change; `None` = removed.
     pub groups: BTreeMap<GroupId, Option<GroupRecord>>,
-    /// Apps that get new tasks although their definition stays.
+    /// Apps that are restarted even though their definition is unchanged.
     pub restarts: BTreeSet<AppId>,
     /// The version of everything that changes.
     pub version: Time,
 }
 
-/// Work out the changes in order, first of the groups, then of the apps, each on the result of the
-/// earlier ones.
+/// Applies the group changes and then the app changes to a draft. Each change sees the result of
+/// the previous ones.
 pub(super) fn draft(
     state: &State,
     group_changes: &[GroupChange],
@@ -79,7 +79,8 @@ fn exists(known: &App) -> Rejection {
     if known.is_pod() { Rejection::PodExists(id) } else { Rejection::AppExists(id) }
 }
 
-/// An app does not become a pod, nor a pod an app: its tasks, versions and clients are of one kind.
+/// Rejects turning an app into a pod or the reverse, because its tasks, versions and clients all
+/// assume one kind.
 fn check_kinds(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Result<(), Rejection> {
     let drafted = apps.values().flatten();
     let known = drafted.filter_map(|app| Some((app, &state.apps.get(&app.id)?.app)));
@@ -115,8 +116,8 @@ fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Resul
     Ok(())
 }
 
-/// Later than every earlier version of every touched app and of the root group, and not before
-/// now.
+/// Returns a version that is later than all versions of the affected apps and the root group, and
+/// no earlier than now.
 fn next_version(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Time {
     apps.keys()
         .filter_map(|id| state.record(id))
@@ -136,12 +137,12 @@ impl Draft {
         changed.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Set the versions of every app by the kind of its change (Marathon's `versionInfo`, section
-    /// 3); an unchanged app keeps its versions.
+    /// Sets each app's version fields according to the kind of change (Marathon's `versionInfo`,
+    /// section 3). Unchanged apps keep their versions.
     ///
-    /// With `restores`, an app that gets an earlier configuration back also gets the time of that
-    /// configuration: then tasks that still have it count as current. From level `HISTORY` on, this
-    /// is always so.
+    /// With `restores`, an app that returns to an earlier configuration also gets that
+    /// configuration's timestamp, so tasks that still run it count as current. From level `HISTORY`
+    /// on, this always applies.
     pub fn set_versions(&mut self, state: &State, restores: bool) {
         let version = self.version;
         for (id, drafted) in &mut self.apps {
@@ -177,8 +178,8 @@ impl Draft {
                 app.clone_from(old);
             }
             if has_outdated(state, old) {
-                // A restart was cancelled before its end: this change must also replace the tasks
-                // it left.
+                // A restart was cancelled before it completed, so this change must also replace the
+                // remaining old tasks.
                 self.restarts.insert(id.clone());
             }
         }
@@ -212,7 +213,8 @@ fn restored_config(state: &State, app: &App) -> Option<(Time, Time)> {
     Some((earlier.last_config_change, earlier.tasks_since()))
 }
 
-/// Whether a change of tasks is unfinished. A resize that is under way may still be refused.
+/// Returns whether the app still has outdated tasks. This includes tasks that are being resized,
+/// because the resize may still be rejected.
 fn has_outdated(state: &State, app: &App) -> bool {
     let Some(record) = state.apps.get(&app.id) else { return false };
     let outdated = |i: &Instance| i.goal == Goal::Running && !record.is_current(i.version);

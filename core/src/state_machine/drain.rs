@@ -7,7 +7,7 @@ use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{AgentId, Drain, Goal, State, TaskId};
 
-/// Why a task moves although its place is suitable.
+/// The reason recorded for a task that is rebalanced although its placement is valid.
 pub(super) const REBALANCE_REASON: &str = "another agent has more room";
 
 /// Stops scheduling on an agent and marks its tasks for migration.
@@ -24,7 +24,7 @@ pub(super) fn drain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>,
     Ok(vec![Event::AgentDraining { agent_id: agent_id.clone(), draining: true }])
 }
 
-/// Let a drained agent take tasks again.
+/// Makes a draining agent schedulable again.
 pub(super) fn undrain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>, Rejection> {
     if !state.agents.contains_key(agent_id) {
         return Err(Rejection::AgentUnknown(agent_id.clone()));
@@ -47,9 +47,10 @@ pub(super) fn arrive(state: &mut State, agent_id: &AgentId) {
     }
 }
 
-/// Mark a task to move only to balance the load.
+/// Marks a task for rebalancing.
 pub(super) fn rebalance(state: &mut State, task_id: &TaskId) -> Vec<Event> {
-    // Set even if no task is marked: otherwise the same command would be proposed again at once.
+    // Set this even if no task gets marked; otherwise the same command would be proposed again
+    // immediately.
     state.rebalanced_at = state.now;
     let now = state.now;
     let instance = task_id.instance().and_then(|id| state.instances.get_mut(&id));

@@ -1,4 +1,4 @@
-//! Groups: how a command changes them and their history. The module `apps` changes their apps.
+//! Applies changes to groups and records their history. The `apps` module changes the apps in them.
 
 use super::apps::{self, ChangeRequest};
 use super::draft::{Draft, current};
@@ -37,7 +37,7 @@ pub(super) fn enforce_role(
     Ok(vec![Event::GroupChanged { group_id: group.clone(), version }])
 }
 
-/// Work out the changes of groups in order. Apps of a removed group are removed in `apps`.
+/// Drafts the group changes in order. The apps of a removed group are marked as removed in `apps`.
 pub(super) fn draft(
     state: &State,
     changes: &[GroupChange],
@@ -92,8 +92,8 @@ fn remove_draft(state: &State, groups: &mut Groups, id: &GroupId, apps: &mut App
     groups.insert(id.clone(), gone);
 }
 
-/// A group may not have the path of an app. An app may take the path of a group that is empty: a
-/// group that is left without apps blocks nothing.
+/// Rejects a group that has the path of an app. An app may take the path of an empty group, so that
+/// a leftover group blocks nothing.
 pub(super) fn check_paths(
     state: &State,
     apps: &Apps,
@@ -112,8 +112,7 @@ pub(super) fn check_paths(
         let prefix = group.prefix();
         let in_the_way = |other: &GroupId| *other == group || other.0.starts_with(&prefix);
         let stored = state.groups.range(group.clone()..).map(|(other, _)| other);
-        // Paths with only the same beginning (`/a-b`) may be sorted between a group and its
-        // members.
+        // Paths that merely share the prefix (`/a-b`) may sort between a group and its members.
         let alike = stored.take_while(|other| other.0.starts_with(id.as_str()));
         let left: Vec<GroupId> = alike.filter(|other| in_the_way(other)).cloned().collect();
         for other in left {
@@ -166,7 +165,7 @@ fn essence(record: &GroupRecord) -> (&[AppId], Option<bool>) {
     (&record.dependencies, record.enforce_role)
 }
 
-/// Groups that differ, whatever their versions.
+/// Returns the groups that differ, ignoring their versions.
 pub(super) fn differing(original: &Group, target: &Group) -> BTreeSet<GroupId> {
     let ids = original.groups.keys().chain(target.groups.keys());
     let differs = |id: &&GroupId| {
@@ -175,7 +174,7 @@ pub(super) fn differing(original: &Group, target: &Group) -> BTreeSet<GroupId> {
     ids.filter(differs).cloned().collect()
 }
 
-/// Record what a draft is about to replace.
+/// Records the values that a draft is about to replace.
 pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSet<AppId>) {
     if changed.is_empty() && draft.groups.is_empty() {
         return;
@@ -209,7 +208,7 @@ pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSe
     }
 }
 
-/// Write the groups of a draft.
+/// Writes a draft's groups to the state.
 pub(super) fn put(state: &mut State, groups: Groups) {
     for (id, record) in groups {
         match record {

@@ -11,12 +11,12 @@ use crate::model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Add waiting instances, at most as many as the app's current configuration still lacks. Parked
-/// instances are used before new ones are made.
+/// Adds pending instances, at most as many as the app's current configuration still lacks. Parked
+/// instances are reused before new ones are created.
 ///
-/// The deployer counts before it proposes; before the command is applied a user may have scaled
-/// down. So the limit is checked here, where no other change can come between, and surplus ids stay
-/// unused.
+/// A user may scale down after the deployer has counted but before its command is applied. The
+/// limit is therefore checked here, where no other change can intervene, and surplus ids are
+/// ignored.
 pub(super) fn add(
     state: &mut State,
     app_id: &AppId,
@@ -42,7 +42,7 @@ pub(super) fn add_stable(
     add_of(state, app_id, version, wanted, ids)
 }
 
-/// Add instances of a version until there are `wanted` of its configuration.
+/// Adds instances of a version until `wanted` instances have its configuration.
 fn add_of(
     state: &mut State,
     app_id: &AppId,
@@ -75,13 +75,13 @@ fn add_of(
     Ok(events)
 }
 
-/// Stop instances. An instance with volumes is kept while its app exists; any other is forgotten
-/// once its task has ended. Unknown ids are skipped: their instances are gone already.
+/// Stops instances. An instance with volumes is parked while its app exists; any other is removed
+/// once its task has exited. Unknown ids are skipped, because those instances are already gone.
 pub(super) fn decommission(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     stop(state, ids, false)
 }
 
-/// Stop instances and forget them with their volumes, also those that are parked or gone already.
+/// Stops instances and deletes them with their volumes, even if they are already parked or removed.
 pub(super) fn wipe(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     stop(state, ids, true)
 }
@@ -119,7 +119,7 @@ fn keeps_volumes(instance: &Instance, apps: &BTreeMap<AppId, AppRecord>) -> bool
     instance.reservation.is_some() && apps.contains_key(&instance.app_id)
 }
 
-/// The last task of an instance that is not to run again has ended: park it, or forget it.
+/// Parks or removes an instance whose last task has exited and that will not be relaunched.
 pub(super) fn retire(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
     match state.instances.get_mut(id) {
         Some(instance)
@@ -131,7 +131,8 @@ pub(super) fn retire(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     }
 }
 
-/// Forget an instance, and also its app if the app was removed and this was its last instance.
+/// Removes an instance. If it was the last instance of a removed app, the app's record is dropped
+/// too.
 pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
     let Some(instance) = state.instances.remove(id) else { return };
     state.inactive.remove(id);
@@ -167,7 +168,7 @@ pub(super) fn release_volume(
     }
 }
 
-/// The data of these volumes is gone; the disk space that they took is free again.
+/// Records that these volumes have been deleted, which frees their reserved disk space.
 pub(super) fn forget_volumes(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
     let Some(given_up) = state.given_up.get_mut(agent_id) else { return };
     given_up.retain(|id, _| !ids.contains(id));

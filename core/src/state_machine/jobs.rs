@@ -11,10 +11,10 @@ use crate::model::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Skipped starts that are listed for each job.
+/// The number of skipped starts retained per job.
 const SKIPS_RETAINED: usize = 10;
 
-/// Create a job, or replace its definition.
+/// Creates a job or replaces its definition.
 pub(super) fn put(
     state: &mut State,
     job: &Job,
@@ -58,7 +58,7 @@ pub(super) fn put(
             (record.next, record.left) = match before {
                 Some(_) if record.left == Some(0) && !has_run => (next, left),
                 _ if goes_on => (record.next, record.left),
-                // A job that is enabled again keeps the repeats that it had left.
+                // A re-enabled job keeps its remaining repeats.
                 Some(_) if same => (next, record.left),
                 _ => (next, left),
             };
@@ -212,7 +212,7 @@ pub(super) fn run_now(
     Ok(runs::add(state, name, app, (Cause::Request, now)))
 }
 
-/// Count a job as successful without a run.
+/// Marks a job as successful without running it.
 pub(super) fn succeed(state: &mut State, name: &JobName) -> Result<Vec<Event>, Rejection> {
     let now = state.now;
     let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) else {

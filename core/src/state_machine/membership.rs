@@ -25,7 +25,8 @@ pub(super) fn bootstrap(
 }
 
 pub(super) fn admit(state: &mut State, node: &Node) -> Result<Vec<Event>, Rejection> {
-    // A node that knows the present join secret got it after the removal.
+    // The join secret was rotated on removal, so a node that knows the current secret was given it
+    // afterwards.
     state.removed.remove(&node.id);
     match state.nodes.get_mut(&node.id) {
         // The key cannot differ (the id is its hash), and the time of the first admission is kept.
@@ -99,13 +100,13 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     Ok(events)
 }
 
-/// Whether constraints may give another result for the agent than before.
+/// Returns whether constraints may evaluate differently for the agent than before.
 fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
     let seen = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
     seen(earlier) != seen(now)
 }
 
-/// Update the tasks of an agent to its present name and address.
+/// Updates an agent's tasks with its current name and address.
 fn rename_tasks(state: &mut State, agent_id: &AgentId) {
     let Some(Agent { name, reach, .. }) = state.agents.get(agent_id).cloned() else { return };
     let tasks = state.instances.values_mut().filter_map(|instance| instance.task.as_mut());

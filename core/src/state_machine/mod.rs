@@ -1,7 +1,7 @@
 //! The replicated state machine: the only code that changes a [`State`].
 //!
-//! Each family of commands has a file. Each command is checked before anything is changed, so that
-//! a rejection changes nothing; no command reads a clock, makes an id or panics.
+//! Each family of commands has its own module. Commands are validated before anything is modified,
+//! so a rejection changes nothing. No command reads a clock, generates an id or panics.
 
 mod agents;
 mod apps;
@@ -44,12 +44,13 @@ use crate::level;
 use crate::model::State;
 use apps::{ChangeRequest, Unlocks};
 
-/// Apply one committed entry.
+/// Applies a committed entry.
 ///
 /// # Errors
-/// The command is refused; except for `applied_index` and `now` the state is unchanged.
+/// The command is rejected. The state is unchanged except for `applied_index` and `now`.
 pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
-    // Cluster time never goes back: a new leader's clock may be behind the last one's.
+    // Keep cluster time monotonic, because a new leader's clock may be behind the previous
+    // leader's.
     state.now = state.now.max(entry.now);
     state.applied_index = entry.index;
     let mut events = dispatch(state, &entry.command)?;

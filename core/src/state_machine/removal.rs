@@ -9,7 +9,7 @@ use crate::model::{
     SealedToken, State,
 };
 
-/// Remove a node: its membership, its copy of the data key, and its agent with all tasks.
+/// Removes a node's membership, its copy of the data key, and its agent with all tasks.
 pub(super) fn remove_node(
     state: &mut State,
     node_id: &NodeId,
@@ -73,7 +73,7 @@ fn prune_removed_nodes(state: &mut State) {
     }
 }
 
-/// Replace the CA, the data key and the join secret.
+/// Replaces the CA, the data key and the join secret.
 pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Event>, Rejection> {
     if state.data_key.as_ref().is_none_or(|known| known.id != keys.replaces) {
         return Err(Rejection::OtherDataKey);

@@ -1,13 +1,12 @@
-//! Resizes running tasks to the size that their app has now, and records the results that agents
-//! report.
+//! Starts in-place resizes of running tasks, and records the results that agents report.
 
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{AppId, Instance, InstanceId, Resize, SizeReport, State};
 use std::collections::BTreeSet;
 
-/// Begin to resize instances to their app's size. The room is reserved at once, so that no other
-/// task gets it; instances that can no longer be resized are skipped and checked again later.
+/// Starts resizing instances to their app's size. The capacity is reserved immediately, so that no
+/// other task takes it. Instances that can no longer be resized are skipped and rechecked later.
 pub(super) fn begin(
     state: &mut State,
     app_id: &AppId,
@@ -31,8 +30,8 @@ pub(super) fn begin(
     Ok(events)
 }
 
-/// Record an agent's report on the resize of an instance. A report on another version changes
-/// nothing: it belongs to an earlier resize.
+/// Records an agent's resize report. A report for a different version belongs to an earlier resize
+/// and is ignored.
 pub(super) fn settle(instance: &mut Instance, said: &SizeReport) {
     let Some(task) = instance.task.as_mut() else { return };
     let Some(resize) = task.resize.as_mut() else { return };

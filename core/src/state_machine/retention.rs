@@ -24,7 +24,7 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
     evict_oldest(state, &agent_id);
 }
 
-/// Tells the agent to delete the data. This is the only way in which data is deleted.
+/// Marks the volumes for deletion by their agent. This is the only way in which data is deleted.
 pub(super) fn release(state: &mut State, reservation: Reservation) {
     let given_up = state.given_up.entry(reservation.agent_id).or_default();
     given_up.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
@@ -65,8 +65,9 @@ pub(super) fn revive(state: &mut State, id: &InstanceId) {
     state.instances.insert(id.clone(), instance);
 }
 
-/// Called when an app is created while instances of the removed app of the same name still stop:
-/// those with data that the new app can use are parked after that, and reused with their data.
+/// Handles an app that is recreated while instances of the removed app are still stopping.
+/// Instances whose data the new app can use are parked once they stop, and later reused with their
+/// data.
 pub(super) fn inherit(state: &mut State, app: &App) {
     if state.level < level::RETAINED_DATA {
         return;

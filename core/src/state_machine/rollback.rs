@@ -66,8 +66,8 @@ pub(super) fn roll_back(
     Ok(events)
 }
 
-/// The changes that restore the apps and groups of a deployment, and no others, to their state
-/// before it.
+/// Returns the changes that restore a deployment's apps and groups, and no others, to their
+/// previous state.
 fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupChange>) {
     let restore = |id: AppId| {
         let exists = state.apps.contains_key(&id);

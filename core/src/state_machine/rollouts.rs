@@ -32,7 +32,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
     // A version whose own rollout is unfinished is not a rollback target.
     let untrusted = state.rollout(&old.id).filter(|earlier| !earlier.is_trusted());
     let (stable, stable_instances) = match untrusted {
-        // The user sets the count for the app, whichever version runs.
+        // The instance count that the user sets applies to the app, whichever version runs.
         Some(earlier) if same => (earlier.stable, new.instances),
         Some(earlier) => (earlier.stable, earlier.stable_instances),
         None if same => return None,
@@ -43,7 +43,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         None => (stable_version(state, old), old.instances),
     };
     let (asked, _) = rollout_options(new);
-    // If no instance runs, there are none to keep running.
+    // With no stable instances to keep running, a staged rollout is unnecessary.
     let kind = if stable_instances == 0 { RolloutKind::Rolling } else { asked.kind(new.instances) };
     let wanted = kind != RolloutKind::Rolling || asked.rollback_after_ms.is_some();
     wanted.then(|| Rollout {
@@ -93,7 +93,7 @@ pub(super) fn leave_step(deployment: &mut Deployment, now: Time) {
     }
 }
 
-/// Record the phases that [`review`] finds; without any, the state stays as it is.
+/// Records the phase changes that [`review`] finds. If there are none, the state is unchanged.
 pub(super) fn record(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>, Rejection> {
     let deployment = known(state, id)?;
     let found = review(deployment, state, state.now);

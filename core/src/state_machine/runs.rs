@@ -59,7 +59,8 @@ pub(super) fn add(
         record.succeeded_parents.clear();
     }
     if state.level >= level::JOB_QUEUE {
-        // Its children must wait for this run, not start on the success of an earlier one.
+        // Dependent jobs must wait for this run instead of starting on the success of an earlier
+        // run.
         for child in state.jobs.values_mut().filter(|child| child.succeeded_parents.contains(name))
         {
             Arc::make_mut(child).succeeded_parents.remove(name);
@@ -75,14 +76,14 @@ pub(super) fn queued(state: &State, name: &JobName) -> Vec<InstanceId> {
     queued.map(|one| one.id.clone()).collect()
 }
 
-/// The queued run that stands in for a further start of a job that is not concurrent.
+/// Returns the queued run into which another start of a non-concurrent job is merged.
 pub(super) fn shared_run(state: &State, name: &JobName) -> Option<InstanceId> {
     let exclusive = state.jobs.get(name).is_some_and(|record| !record.job.concurrent);
     queued(state, name).into_iter().next().filter(|_| exclusive)
 }
 
-/// Apply a change of a job to its queued runs: they take the new definition, or are dropped if the
-/// job was disabled and nobody requested them.
+/// Applies a job change to its queued runs. They get the new definition, or are dropped if the job
+/// was disabled and they were not started on demand.
 pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
     let Some(record) = state.jobs.get(&before.name).cloned() else { return Vec::new() };
     let (job, mut events) = (&record.job, Vec::new());
@@ -137,7 +138,7 @@ pub(super) fn task_ended(
     let wanted = instance.goal == Goal::Running;
     let finished = task.state == TaskState::Finished;
     let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
-    // After a power cut, for example: the task may have run, and nobody saw its end.
+    // The task may have run without its exit being observed, for example during a power failure.
     let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
     let with = |outcome| (outcome, status.exit_code, exit_message(task, status));
     let end = match run.reported.take() {
@@ -165,7 +166,8 @@ fn as_reported(code: i32) -> RunResult {
     (outcome, Some(code), format!("status {code} was reported"))
 }
 
-/// Records a report from a run. A reported end counts once, and only if the job expects one.
+/// Records a report from a run. A reported completion counts only once, and only if the job expects
+/// it.
 pub(super) fn report(
     state: &mut State,
     name: &JobName,
@@ -292,7 +294,7 @@ fn count(state: &mut State, name: &JobName, past: PastRun) -> Vec<Event> {
     let released = match outcome {
         Outcome::Succeeded => {
             count_success(&mut record.counts, now);
-            // As Chronos: a job that will not start again by itself is shown as disabled.
+            // As in Chronos, a job with no scheduled starts left is shown as disabled.
             record.job.disabled |= record.left == Some(0);
             true
         }

@@ -17,7 +17,7 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     let Some(record) = state.apps.get(&app.id).filter(changes) else { return };
     let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
     let needed = match policy(app).0 {
-        // Start an instance so that a broken version shows now, not at the next request.
+        // Start an instance so that a broken version fails now instead of at the next request.
         policy if record.sleeps && app.instances == 0 => policy.map_or(1, |own| own.min.max(1)),
         Some(policy) if goes_back => record.app.instances.min(policy.max),
         _ => return,

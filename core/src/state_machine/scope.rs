@@ -1,12 +1,12 @@
-//! Selects the apps that the plan of a change needs: the others, perhaps thousands, which it
-//! neither changes nor reaches by a dependency, are not copied.
+//! Selects the apps that are needed to plan a change. Apps that are neither changed nor part of a
+//! dependency are not copied, since there may be thousands of them.
 
 use super::draft::Draft;
 use crate::model::{App, AppId, Group, GroupId, State};
 use std::collections::BTreeSet;
 
-/// The root group as it is, without the apps that have no dependencies in either direction and that
-/// the draft does not change.
+/// Returns the current root group without the apps that the draft does not change and that have no
+/// dependencies in either direction.
 pub(super) fn of(state: &State, draft: &Draft) -> Group {
     let known = state.apps.values().map(|record| &record.app);
     let apps = known.chain(draft.apps.values().flatten());

@@ -5,10 +5,10 @@ use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{DataKey, NodeId, Sealed, SecretRecord, State};
 
-/// Largest number of secrets.
+/// Maximum number of secrets.
 pub const SECRETS_MAX: u32 = 1000;
-/// Bytes of all sealed values together: every master holds them in memory, and the secrets for one
-/// agent's tasks must fit into one frame.
+/// Maximum total size of all encrypted values. Every master holds them in memory, and the secrets
+/// for an agent's tasks must fit into one frame.
 pub const SECRETS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 pub(super) fn store_data_key(

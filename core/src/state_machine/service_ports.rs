@@ -1,22 +1,24 @@
-//! Service ports: numbers by which load balancers identify an app, unique over the cluster.
+//! Allocates service ports: cluster-wide unique port numbers by which load balancers identify an
+//! app.
 
 use crate::command::Rejection;
 use crate::model::{App, AppId, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// First service port given by default (Marathon's `local_port_min`).
+/// The first automatically assigned service port (Marathon's `local_port_min`).
 pub const SERVICE_PORT_BEGIN: u16 = 10_000;
-/// Last service port given by default (Marathon's `local_port_max`).
+/// The last automatically assigned service port (Marathon's `local_port_max`).
 pub const SERVICE_PORT_END: u16 = 20_000;
 
-/// Give every service port written as 0 a number: the number that the app had at that place, else
-/// the lowest that no app uses. `changed` are the apps of a command, `None` where it removes one.
+/// Assigns a number to every service port that is 0: the app's previous number at that index,
+/// otherwise the lowest unused number. `changed` holds the command's apps, with `None` for removed
+/// apps.
 pub(super) fn assign(
     state: &State,
     changed: &mut BTreeMap<AppId, Option<Arc<App>>>,
 ) -> Result<(), Rejection> {
-    // Collect all numbers that stay before giving out new ones.
+    // Collect all existing numbers before allocating new ones.
     for (id, app) in changed.iter_mut() {
         let Some(app) = app else { continue };
         if !app.service_ports().contains(&0) {

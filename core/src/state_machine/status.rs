@@ -12,8 +12,8 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
     let mut events = Vec::new();
     for status in statuses {
         let now = state.now;
-        // A task the cluster no longer knows has ended before; its agent learns that from its
-        // next assignment set, not from a rejection.
+        // A task that is no longer in the state has already terminated. Its agent learns this from
+        // its next assignment set, not from a rejection.
         let Some(instance) = find(state, status) else {
             events.extend(unknown_end(state, status));
             continue;
@@ -26,7 +26,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let was_bad: Vec<bool> = task.probes.health.iter().map(is_bad).collect();
         let changed_containers = update(task, status, now);
         if task.started_at.is_none() {
-            // A report on a task that is still starting gives it more time.
+            // A report on a task that is still starting resets its launch timeout.
             instance.since = now;
         }
         if let Some(size) = &status.size {
@@ -71,7 +71,7 @@ fn newly_failing_checks(state: &State, instance: &Instance, was_bad: &[bool]) ->
     turned.filter_map(|(at, _)| app.health_checks.get(at).cloned()).collect()
 }
 
-/// The event for a reported end of a task whose instance is already forgotten.
+/// Returns the event for the exit of a task whose instance has already been removed.
 fn unknown_end(state: &State, status: &TaskStatus) -> Option<Event> {
     let forgotten = !state.instances.contains_key(&status.task_id.instance()?);
     let (task_id, state) = (status.task_id.clone(), status.state);
@@ -84,11 +84,10 @@ fn find<'a>(state: &'a mut State, status: &TaskStatus) -> Option<&'a mut Instanc
     known.then_some(instance)
 }
 
-/// Apply a report to a task; returns the names of the containers whose state has changed.
+/// Applies a report to a task and returns the names of the containers whose state changed.
 fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
     task.last_sequence = status.sequence;
-    // An agent that has restarted may report an earlier state again; the state of a task never goes
-    // back.
+    // A restarted agent may report an earlier state again, but a task's state only moves forward.
     task.state = task.state.max(status.state);
     task.healthy = status.healthy;
     task.message.clone_from(&status.message);
@@ -118,7 +117,7 @@ fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
     changed
 }
 
-/// A task has ended: its instance waits for the next task, or is removed too.
+/// Handles a task exit. The instance either waits for its next task, or is parked or removed.
 fn handle_exit(
     state: &mut State,
     id: &InstanceId,
@@ -167,8 +166,8 @@ fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, b
     }
 }
 
-/// Keep the failure of a task for the user (Marathon's `lastTaskFailure`: not for a task that
-/// finished or that a user stopped).
+/// Records a task failure for users. Marathon's `lastTaskFailure` is not set for tasks that
+/// finished or that a user stopped.
 fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
     let (now, history) = (state.now, state.level >= level::HISTORY);
     let Some(instance) = state.instances.get(id) else { return };

@@ -1,11 +1,11 @@
-//! Users of the API. The API hashes passwords and makes tokens.
+//! API users. Password hashing and token generation happen in the API.
 
 use crate::command::{Rejection, UserChange};
 use crate::event::Event;
 use crate::level;
 use crate::model::{State, User, is_login};
 
-/// Largest number of users, and of API tokens and of logins of each.
+/// Maximum number of users. `TOKENS_MAX` limits each user's API tokens and logins separately.
 const USERS_MAX: u32 = 1000;
 const TOKENS_MAX: u32 = 100;
 

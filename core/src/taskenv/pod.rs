@@ -1,4 +1,4 @@
-//! Translates a pod into one task: what its containers share, and each container's own part
+//! Translates a pod into a task specification, with a shared part and a part for each container
 //! (Marathon's contract, section 9).
 
 use super::{
@@ -75,7 +75,7 @@ fn container(
     kept: &[LocalVolume],
     task: &Task,
 ) -> Option<PodTask> {
-    // Task ids are made by this program and always have the form from which container ids follow.
+    // bramble generates all task ids, so container ids can always be derived from them.
     let task_id = task.id.of_container(&container.name)?;
     let limits: ResourceLimits = container.resource_limits.unwrap_or_default();
     let probes = Probes { pod, task };
@@ -108,8 +108,8 @@ fn container(
     Some(PodTask { name: container.name.clone(), task_id, spec, shared })
 }
 
-/// The environment of one container, by name: Marathon's variables, the pod's own, the container's
-/// own; later ones override earlier ones. Every container gets the endpoints of all containers.
+/// Builds a container's environment, sorted by name. The pod's variables override Marathon's, and
+/// the container's override both. Every container gets the endpoints of all containers.
 fn environment(
     app: &App,
     pod: &Pod,
@@ -129,8 +129,8 @@ fn environment(
     for (name, value) in app.env.iter().chain(&container.environment) {
         match value {
             EnvValue::Plain(text) => env.insert(name.clone(), text.clone()),
-            // The secret's value is not known here; remove the pod's variable, which the
-            // container's overrides.
+            // The secret's value is not known here, but it still overrides any pod variable with
+            // this name.
             EnvValue::Secret(_) => env.remove(name),
         };
     }
@@ -203,8 +203,8 @@ fn shared(pod: &Pod, container: &PodContainer) -> Vec<SharedMount> {
         .collect()
 }
 
-/// Builds checks with the ports that their endpoints have in this task. A check whose endpoint has
-/// no port (which validation refuses) would always fail and is left out.
+/// Builds checks with their endpoints resolved to this task's ports. A check whose endpoint has no
+/// port (which validation rejects) would always fail and is omitted.
 struct Probes<'a> {
     pod: &'a Pod,
     task: &'a Task,

@@ -4,7 +4,7 @@ use super::Violations;
 use crate::model::{App, EnvValue, Fetch, Limit, secret_name};
 use std::collections::BTreeMap;
 
-/// Largest number of characters in a URI (Marathon).
+/// Maximum length of a URI in characters, as in Marathon.
 const URI_CHARS_MAX: usize = 1024;
 
 /// The shortest command that Marathon accepts.
@@ -57,7 +57,8 @@ fn cmd_or_image(app: &App, found: &mut Violations) {
     );
 }
 
-/// The kernel takes NUL-ended strings: a command that contains a NUL could never start.
+/// Rejects NUL characters. The kernel takes NUL-terminated strings, so such a command could never
+/// start.
 pub(super) fn reject_nul(text: &str, path: impl Into<String>, found: &mut Violations) {
     found.require(!text.contains('\0'), path, "must not contain a NUL character");
 }
@@ -69,7 +70,8 @@ fn no_nul(app: &App, found: &mut Violations) {
     }
 }
 
-/// The variables of an app, a pod or a container, which are at `path` in the definition.
+/// Validates the environment variables of an app, a pod or a container, found at `path` in the
+/// definition.
 pub(super) fn environment(
     env: &BTreeMap<String, EnvValue>,
     secrets: &BTreeMap<String, String>,
@@ -154,7 +156,7 @@ fn amounts(app: &App, found: &mut Violations) {
     );
 }
 
-/// Empty, `//cmd`, or a path without empty parts.
+/// Returns whether the text is empty, `//cmd`, or a path without empty segments.
 fn is_executor(text: &str) -> bool {
     let path = text.strip_prefix('/').unwrap_or(text);
     text.is_empty() || text == "//cmd" || path.split('/').all(|part| !part.is_empty())

@@ -70,8 +70,7 @@ fn parameters(app: &App, image: &DockerImage, found: &mut Violations) {
     }
 }
 
-/// Options without effect here, whose values `docker run` would refuse: except those that the app
-/// already had.
+/// Rejects ignored options whose values `docker run` would reject, unless the app already had them.
 pub(super) fn new_options(old: Option<&App>, new: &App, found: &mut Violations) {
     let options = |app: &App| -> Vec<(String, String)> {
         let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());

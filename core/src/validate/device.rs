@@ -1,4 +1,4 @@
-//! The label that asks for devices.
+//! Validates the devices label.
 
 use super::Violations;
 use crate::model::{App, LABEL_DEVICES, device_requests};

@@ -5,11 +5,12 @@ use crate::model::{App, EnvValue, PodCommand, PodExec};
 use crate::taskenv::{EXEC_STRING_BYTES_MAX, label_bytes};
 use std::collections::BTreeMap;
 
-/// All arguments and variables together: a quarter of the default stack limit.
+/// The limit on all arguments and variables together, which is a quarter of the default stack
+/// limit.
 const TOTAL_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 pub(super) fn check(old: Option<&App>, new: &App, found: &mut Violations) {
-    // An app that is stored like this can still be scaled or stopped.
+    // Existing violations are tolerated, so that a stored app can still be scaled or stopped.
     let known = old.map(violations).unwrap_or_default();
     for (path, message) in violations(new).into_iter().filter(|one| !known.contains(one)) {
         found.add(path, message);

@@ -1,10 +1,11 @@
-//! App ids: how a written id becomes an absolute path, and which form is valid.
+//! Resolves app ids to absolute paths and validates them.
 
 use crate::model::AppId;
 
-/// Bytes of an absolute id. Marathon has no limit, but a task's id is the name of its directory,
-/// and file systems allow 255 bytes: `.instance-`, a UUID, `._app.` and the number take 62 of them,
-/// and a few stay free for additions. An app with a longer id would be accepted and never run.
+/// Maximum length of an absolute id in bytes. Marathon has no limit, but a task's id is its
+/// directory name, and file systems allow 255 bytes. `.instance-`, a UUID, `._app.` and the
+/// incarnation take 62 of those, and a few are left for future additions. Without this limit, an
+/// app with a longer id would be accepted but could never run.
 pub const APP_ID_BYTES_MAX: usize = 180;
 
 /// Last segments that the API uses in its own paths.
@@ -13,23 +14,24 @@ const RESERVED: [&str; 3] = ["restart", "tasks", "versions"];
 /// The rule in the form that Marathon's clients know.
 const SEGMENT_REGEX: &str = "^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$";
 
-/// Resolve a written app id against the absolute path `base` (`/` for the root) and check it.
+/// Resolves an app id against the absolute path `base` (`/` for the root) and validates it.
 ///
-/// A leading slash makes it absolute; empty segments are dropped; `.` and `..` are resolved.
+/// An id with a leading slash is absolute. Empty segments are dropped, and `.` and `..` are
+/// resolved.
 ///
 /// # Errors
-/// The messages of all rules that the id breaks.
+/// Returns a message for each rule that the id violates.
 pub fn resolve(text: &str, base: &str) -> Result<AppId, Vec<String>> {
     let id = normalize(text, base)?;
     let broken = id_violations(&id);
     if broken.is_empty() { Ok(AppId(id)) } else { Err(broken) }
 }
 
-/// Resolve a written group id against the absolute path `base` and check it. The root is a group,
-/// and no segment is reserved.
+/// Resolves a group id against the absolute path `base` and validates it. The root is a valid
+/// group, and no segment is reserved.
 ///
 /// # Errors
-/// The messages of all rules that the id breaks.
+/// Returns a message for each rule that the id violates.
 pub fn resolve_path(text: &str, base: &str) -> Result<String, Vec<String>> {
     let path = normalize(text, base)?;
     if path.split('/').filter(|s| !s.is_empty()).all(is_segment) {
@@ -38,7 +40,7 @@ pub fn resolve_path(text: &str, base: &str) -> Result<String, Vec<String>> {
     Err(vec![malformed()])
 }
 
-/// The absolute path that `text` stands for; only its length is checked.
+/// Resolves `text` to an absolute path, checking only its length.
 fn normalize(text: &str, base: &str) -> Result<String, Vec<String>> {
     if text.len() > APP_ID_BYTES_MAX {
         return Err(vec![too_long(text.len())]);
@@ -59,7 +61,7 @@ fn normalize(text: &str, base: &str) -> Result<String, Vec<String>> {
     if path.len() > APP_ID_BYTES_MAX { Err(vec![too_long(path.len())]) } else { Ok(path) }
 }
 
-/// The messages of all rules that an absolute id breaks.
+/// Returns a message for each rule that an absolute id violates.
 pub fn id_violations(id: &str) -> Vec<String> {
     if id.len() > APP_ID_BYTES_MAX {
         return vec![too_long(id.len())];

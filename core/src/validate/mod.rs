@@ -24,7 +24,7 @@ pub use id::{APP_ID_BYTES_MAX, id_violations, resolve, resolve_path};
 
 use crate::model::App;
 
-/// One broken rule.
+/// A violated validation rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// `/healthChecks(0)/portIndex`; `/` for the definition as a whole.
@@ -33,13 +33,13 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Build a violation.
+    /// Creates a violation.
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self { path: path.into(), message: message.into() }
     }
 }
 
-/// List every rule that `app` breaks.
+/// Returns every rule that `app` violates.
 pub fn validate(app: &App) -> Vec<Violation> {
     let mut found = Violations::default();
     for message in id_violations(app.id.as_str()) {
@@ -65,14 +65,16 @@ pub fn validate(app: &App) -> Vec<Violation> {
     found.0
 }
 
-/// List every rule that a change from `old` to `new` breaks, beyond those of [`validate`].
+/// Returns every rule that a change from `old` to `new` violates, in addition to those of
+/// [`validate`].
 pub fn validate_change(old: &App, new: &App) -> Vec<Violation> {
     let mut found = Violations::default();
     strategy::change(old, new, &mut found);
     found.0
 }
 
-/// List what a definition must not add, although existing apps that already have it keep working.
+/// Returns violations of the rules that apply only to newly added settings. Existing apps that
+/// already have such a setting keep working.
 pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     let mut found = Violations::default();
     container::new_options(old, new, &mut found);
@@ -90,7 +92,7 @@ impl Violations {
         self.0.push(Violation::new(path, message));
     }
 
-    /// Add a violation unless the rule holds.
+    /// Adds a violation unless the rule holds.
     fn require(&mut self, holds: bool, path: impl Into<String>, message: impl Into<String>) {
         if !holds {
             self.add(path, message);

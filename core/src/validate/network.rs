@@ -1,4 +1,4 @@
-//! Networks, and what each kind of network allows.
+//! Validates networks and the settings that each network mode allows.
 
 use super::{Violations, all_unique};
 use crate::model::{App, ContainerKind, Network};
@@ -49,7 +49,7 @@ pub(super) fn check(app: &App, found: &mut Violations) {
     );
 }
 
-/// The networks that a port at `path` names must belong to the app, and the choice must be clear.
+/// Checks that the network names of the port at `path` belong to the app and are unambiguous.
 pub(super) fn named(
     app: &App,
     names: &[String],

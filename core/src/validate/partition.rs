@@ -1,4 +1,4 @@
-//! The label that says what happens to tasks while their agent can reach no master.
+//! Validates the label that controls what happens to tasks while their agent is disconnected.
 
 use super::Violations;
 use crate::disconnected::on_partition;

@@ -10,13 +10,13 @@ use crate::model::{
     Volume, VolumeMode, VolumeSource,
 };
 
-/// Largest number of characters in a container's name: it is part of the names of tasks and
-/// directories.
+/// Maximum length of a container name, which is part of task ids and directory names.
 const NAME_CHARS_MAX: usize = 63;
-/// Bytes that the longest container's name and the pod's id may have together, for the same reason:
-/// file systems allow 255.
+/// Maximum combined length of a container name and the pod id in bytes, because file systems limit
+/// names to 255 bytes.
 const NAMES_BYTES_MAX: usize = super::APP_ID_BYTES_MAX;
-/// Largest number of containers in one pod. Each has its own process beside the agent.
+/// Maximum number of containers per pod. Each container needs its own process in addition to the
+/// agent.
 const CONTAINERS_MAX: usize = 64;
 
 /// Paths where nothing can be mounted: the root of the container, and the files its output goes to.
@@ -25,7 +25,7 @@ const RESERVED_PATHS: [&str; 4] = ["", ".", "stdout", "stderr"];
 const NAME_FORM: &str = "must fully match regular expression '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'";
 const EXISTS: &str = "must refer to an existing secret";
 
-/// Paths of fields that an app has, and where a pod has the same field.
+/// Maps the paths of app fields to the equivalent pod fields.
 const POD_FIELD_PATHS: [(&str, &str); 6] = [
     ("/instances", "/scaling/instances"),
     ("/upgradeStrategy", "/scheduling/upgrade"),
@@ -256,7 +256,7 @@ fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violatio
     network::named(app, &endpoint.network_names, endpoint.host_port, path, found);
 }
 
-/// A path without `./` at its beginning and slashes at its end.
+/// Strips a leading `./` and trailing slashes.
 fn normalized_mount_path(mount_path: &str) -> &str {
     let path = mount_path.trim_end_matches('/');
     path.strip_prefix("./").unwrap_or(path)

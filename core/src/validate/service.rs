@@ -27,7 +27,7 @@ pub(super) fn check(app: &App, found: &mut Violations) {
     }
 }
 
-/// Reject new or changed route labels that no request could ever match.
+/// Rejects new or changed route labels that no request could ever match.
 pub(super) fn new_routes(old: Option<&App>, new: &App, found: &mut Violations) {
     for (label, value) in &new.labels {
         let setting = label.strip_prefix("HAPROXY_").and_then(|rest| rest.split_once('_'));

@@ -5,7 +5,7 @@ use crate::model::{
     App, LABEL_SINGLE_INSTANCE, PPM, Pod, PodVolume, UnreachableStrategy, Volume, VolumeSource,
 };
 
-/// Largest number of instances of one app. A mistyped number must not fill the memory of every
+/// Maximum number of instances per app, so that a mistyped count cannot exhaust the memory of every
 /// master.
 const INSTANCES_MAX: u32 = 10_000;
 
@@ -75,7 +75,7 @@ fn dependencies(app: &App, found: &mut Violations) {
     }
 }
 
-/// Changes that a running app may not make: an app with persistent volumes is bound to its
+/// Rejects changes that are not allowed for an app with persistent volumes, which is bound to its
 /// reservation.
 pub(super) fn change(old: &App, new: &App, found: &mut Violations) {
     if !old.is_resident() {

@@ -1,4 +1,4 @@
-//! Volumes that keep data: which settings are supported, and which are refused instead of ignored.
+//! Validates persistent volumes. Unsupported settings are rejected instead of ignored.
 
 use super::{Violations, constraints};
 use crate::model::{App, Operator, Volume, VolumeMode};
@@ -30,8 +30,8 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     let inside = format!("{path}/containerPath");
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
     let parts = match container_path.strip_prefix('/') {
-        // With an image, any path is possible; a command without an image sees the machine's files,
-        // where no directory can be added.
+        // With an image, any path is allowed. A command without an image sees the host's file
+        // system, where no directory can be added.
         Some(rest) if has_image => rest,
         _ => {
             let message =

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The role of resources that every app may use.
 pub const ROLE_ANY: &str = "*";
-/// Largest number of attributes, and of roles, that users may set for one agent.
+/// Maximum number of user-defined attributes, and of roles, per agent.
 pub const AGENT_SETTINGS_MAX: u32 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,8 @@ pub struct Agent {
     /// The total resources that the agent offers to tasks.
     pub total: Resources,
     pub ports: Vec<PortRange>,
-    /// As the agent reported them; [`super::State::attributes_of`] includes the changes of users.
+    /// The attributes that the agent reported. [`super::State::attributes_of`] applies user
+    /// overrides.
     pub attributes: BTreeMap<String, String>,
     pub reachable: bool,
     #[serde(default)]
@@ -33,14 +34,14 @@ pub struct AdvertisedAddress {
     pub ip: String,
 }
 
-/// The name under which [`State::place_attributes`](super::State::place_attributes) gives
-/// [`AdvertisedAddress::host`]: constraints by `hostname` match both names of an agent.
+/// The attribute under which [`State::place_attributes`](super::State::place_attributes) returns
+/// [`AdvertisedAddress::host`], so that `hostname` constraints match both of an agent's names.
 pub const ADVERTISED_HOST_ATTRIBUTE: &str = "@host";
 
 /// User-defined agent settings. They override what the agent reports and survive its restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSettings {
-    /// `None`: the agent has no such attribute, whatever it reports.
+    /// A `None` value removes the attribute, even if the agent reports it.
     pub attributes: BTreeMap<String, Option<String>>,
     /// The roles to which the agent offers resources; empty = all.
     pub roles: BTreeSet<String>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// App label; the value `never` excludes the app's tasks from rebalancing.
 pub const LABEL_REBALANCE: &str = "BRAMBLE_REBALANCE";
 
-/// An agent takes no more tasks, and the tasks that it has move away.
+/// Marks an agent as draining: it accepts no new tasks, and its tasks are migrated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     pub since: Time,
@@ -16,21 +16,21 @@ pub struct Drain {
 /// Why an agent with free capacity is ineligible for an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ineligibility {
-    /// It is drained.
+    /// The agent is draining.
     Draining,
-    /// A task of the app moves away from it, and the new task must not be placed there again.
+    /// A task of the app is being rebalanced off the agent, so its replacement must go elsewhere.
     Leaving,
 }
 
 impl State {
-    /// Whether an agent is drained.
+    /// Returns whether an agent is draining.
     pub fn is_draining(&self, agent_id: &AgentId) -> bool {
         self.draining.contains_key(agent_id)
     }
 
-    /// Agents that take no task of an app even if they have room.
+    /// Returns the agents that are ineligible for an app even if they have free capacity.
     pub fn ineligible_agents(&self, app_id: &AppId) -> BTreeMap<AgentId, Ineligibility> {
-        // Almost always no task moves to balance the load; then the tasks are not searched.
+        // Skip the task scan in the common case that nothing is being rebalanced.
         let some = self.rebalanced_at > Time(0);
         let own = self.instances_of(app_id).filter(|_| some).filter_map(|i| i.task.as_ref());
         let leaving = own.filter(|task| task.rebalanced.is_some());
@@ -39,14 +39,14 @@ impl State {
         leaving.chain(draining).collect()
     }
 
-    /// Tasks that move to balance the load and have not ended, with their apps.
+    /// Returns the tasks that are being rebalanced and have not exited, with their apps.
     pub(crate) fn rebalanced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
         let some = self.rebalanced_at > Time(0);
         let all = self.instances.values().filter(move |_| some);
         all.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.rebalanced.is_some())?)))
     }
 
-    /// Tasks of goal Running that may not stay where they are, with their apps.
+    /// Returns the misplaced tasks with goal `Running`, with their apps.
     pub(crate) fn misplaced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
         let wanted = self.instances.values().filter(|i| i.goal == Goal::Running);
         wanted.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))

@@ -28,13 +28,13 @@ pub enum HostAlertKind {
     VolumeMissing,
     /// The agent's ledger was damaged, and no master has sent the assignments since.
     LedgerLost,
-    /// A kind that only a later version knows.
+    /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
 }
 
 impl HostAlert {
-    /// Whether containers lose connectivity because of it.
+    /// Returns whether the problem breaks container networking.
     pub fn breaks_networking(&self) -> bool {
         !matches!(self.kind, HostAlertKind::WifiPowerSave | HostAlertKind::Unknown)
             && !self.concerns_storage()
@@ -45,7 +45,7 @@ impl HostAlert {
         matches!(self.kind, HostAlertKind::VolumeMissing | HostAlertKind::LedgerLost)
     }
 
-    /// The problem and its effect.
+    /// Describes the problem and its effect.
     pub fn describe(&self) -> String {
         let detail = &self.detail;
         match self.kind {
@@ -83,7 +83,7 @@ impl HostAlert {
         }
     }
 
-    /// How to fix it.
+    /// Returns the suggested fix.
     pub fn remedy(&self) -> String {
         let advice = match self.kind {
             HostAlertKind::NftMissing => "install the nftables package",

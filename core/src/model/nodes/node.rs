@@ -40,8 +40,8 @@ pub struct Cluster {
     /// The join token, also encrypted, so that every master can show it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<Sealed>,
-    /// Certificates of earlier CAs, latest last: nodes that were off during a change still present
-    /// certificates of these CAs.
+    /// Certificates of previous CAs, oldest first. Nodes that were offline during a rotation still
+    /// present certificates signed by these CAs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<Vec<u8>>,
     /// A removed master still knows the CA key and the data key, so both must be replaced.
@@ -52,7 +52,7 @@ pub struct Cluster {
 /// A node that was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeTombstone {
-    /// Its last name.
+    /// The node's last name before its removal.
     pub name: String,
     /// Whether it was a master.
     pub master: bool,
@@ -61,8 +61,8 @@ pub struct NodeTombstone {
 
 /// Number of previous CAs retained. A node that was offline for more rotations has to rejoin.
 pub const PREVIOUS_CAS_MAX: u32 = 8;
-/// How many removed nodes are recorded, the latest ones. An older one still cannot connect, because
-/// it is no member; only its error message is less clear.
+/// Maximum number of removed nodes that are remembered. A node that has dropped off the list still
+/// cannot connect, because it is not a member, but it gets a less specific error.
 pub const REMOVED_MAX: u32 = 1024;
 
 /// A join token as commands carry it.

@@ -8,7 +8,7 @@ use crate::model::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one agent has free at this moment.
+/// The resources that an agent currently has free.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub id: String,
@@ -17,7 +17,8 @@ pub struct Offer {
     /// The agent's total resources, minus those of its assignments up to `generation`. Other
     /// reservations are in the state.
     pub free: Resources,
-    /// Free host ports: the ports of the range without an assignment and without a listener.
+    /// Free host ports: those in the agent's range that are neither assigned nor bound by a
+    /// listener.
     pub ports: Vec<PortRange>,
     /// As reported by the agent. The scheduler applies user overrides.
     pub attributes: BTreeMap<String, String>,
@@ -32,7 +33,7 @@ pub struct Offer {
     pub devices: Vec<OfferedDevice>,
     #[serde(default)]
     pub vitals: Vitals,
-    /// Ports on which the agent's node itself listens: no task gets them.
+    /// Ports that the node itself listens on. They are never assigned to tasks.
     #[serde(default)]
     pub own_ports: Vec<u16>,
     /// Service ports that the node does not serve, because other host processes use them.
@@ -47,7 +48,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// Mark devices as taken by a task, or as free again.
+    /// Marks devices as held by a task, or as free.
     pub fn mark_devices(&mut self, held: &[HeldDevice], taken: bool) {
         for device in self.devices.iter_mut().filter(|device| !device.shared) {
             if held.iter().any(|held| held.key == device.key) {
@@ -57,30 +58,31 @@ impl Offer {
     }
 }
 
-/// The place of a task, as constraints see it: the agent's name and attributes.
+/// A task's placement as constraints see it: the agent's name and attributes.
 pub type TaskPlace = (String, BTreeMap<String, String>);
 
-/// An instance that waits to be placed.
+/// An instance that is waiting to be scheduled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Demand<'a> {
     pub instance_id: InstanceId,
     pub app: &'a App,
-    /// The agent with its volumes; `None` before its first task, and for apps without volumes.
+    /// The reservation that holds the instance's volumes; `None` before its first task and for apps
+    /// without volumes.
     pub reservation: Option<&'a Reservation>,
-    /// The agents of the app's well placed tasks of the same or a later configuration, in the order
-    /// in which the tasks were placed.
+    /// The agents of the app's well-placed tasks with the same configuration, in placement order.
     pub placed: Vec<TaskPlace>,
-    /// Secrets that the app needs and the cluster does not have, by name.
+    /// The names of secrets that the app needs but that do not exist.
     pub missing_secrets: Vec<String>,
-    /// Agents that take no task of this app even if they have room.
+    /// Agents that are ineligible for this app even if they have free capacity.
     pub closed: BTreeMap<AgentId, Ineligibility>,
-    /// Agents where the app failed before, with the number of failures: others are preferred.
+    /// Agents on which the app has failed, with the failure counts. The scheduler prefers other
+    /// agents.
     pub avoided: BTreeMap<AgentId, u32>,
 }
 
 impl Demand<'_> {
-    /// The resources that it takes from an offer. Volumes that are already reserved take nothing
-    /// more.
+    /// Returns the resources that the instance takes from an offer, excluding volumes that are
+    /// already reserved.
     pub fn need(&self) -> Resources {
         match self.reservation {
             Some(_) => self.app.resources,

@@ -1,15 +1,15 @@
-//! Which addresses the containers of an agent have: two agents never share an address.
+//! Allocates a container subnet to each agent, so that no two agents share an address.
 
 use crate::model::{AgentId, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// An agent's part of the address range for containers in this cluster.
+/// An agent's share of the cluster's container address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubnetShare {
-    /// Counted from 0; different for every agent.
+    /// The zero-based subnet index, unique per agent.
     pub number: u16,
-    /// How many parts have been given out so far: smaller numbers may belong to other agents.
+    /// The number of subnets allocated so far. Any lower index may belong to another agent.
     pub given: u16,
 }
 

@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 pub struct Vitals {
     /// The temperature of its hottest thermal zone, in whole degrees Celsius.
     pub temperature_c: Option<i32>,
-    /// Whether its supply voltage is too low.
+    /// Whether the power supply voltage is too low.
     pub undervoltage: Option<Occurrence>,
-    /// Whether its CPU is slowed down because of heat or low voltage.
+    /// Whether the CPU is throttled because of heat or undervoltage.
     pub throttled: Option<Occurrence>,
-    /// How much of its SD card's life is used, in percent, as the card estimates it.
+    /// The percentage of the SD card's lifetime that is used up, as estimated by the card.
     pub wear_percent: Option<u8>,
     /// GiB written to its disks since boot.
     pub written_gib: Option<u64>,
-    /// Bytes of a memory page; 0 = not known.
+    /// The memory page size in bytes; 0 if unknown.
     pub page_bytes: u64,
     /// Whether memory limits of tasks are enforced.
     pub memory_limits: bool,
-    /// MiB left on the disk of the node's data; `None` while there is enough.
+    /// Free space on the node's data disk in MiB; `None` while there is enough.
     #[serde(default)]
     pub disk_left_mib: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

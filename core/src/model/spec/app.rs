@@ -57,8 +57,8 @@ pub struct App {
     pub version: Time,
     pub last_scaling: Time,
     pub last_config_change: Time,
-    /// The fields that only a pod has. A pod's containers and ports are here, not in the fields of
-    /// this app.
+    /// Pod-specific fields. A pod's containers and ports are stored here, not in the app's own
+    /// fields.
     #[serde(default)]
     pub pod: Option<Pod>,
     /// Time of the last restart, or of the last change that needs new tasks (more than a resize). 0
@@ -107,7 +107,7 @@ pub enum Operator {
     Is,
 }
 
-/// A file to bring into the sandbox before start.
+/// A file to fetch into the sandbox before the task starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
     pub uri: String,
@@ -143,7 +143,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The text of the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Protocol::Tcp => "tcp",
@@ -153,7 +153,7 @@ impl Protocol {
     }
 }
 
-/// The delay before an app is launched again after its tasks end.
+/// The delay before an app is relaunched after its tasks exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackoffStrategy {
     pub initial_ms: u64,
@@ -228,10 +228,10 @@ impl App {
         }
     }
 
-    /// Whether both definitions are equal except for the fields that scaling and bookkeeping change: then
-    /// no new tasks are needed.
+    /// Returns whether the definitions are equal apart from the instance count and timestamps, in
+    /// which case no new tasks are needed.
     pub fn has_config_of(&self, other: &App) -> bool {
-        // Complete, so that a new field cannot be forgotten here.
+        // The pattern is exhaustive, so that a new field cannot be missed.
         let App {
             id,
             cmd,
@@ -306,8 +306,8 @@ impl App {
             && *pod == other.pod
     }
 
-    /// The definition without the fields that scaling and bookkeeping change: if two apps are equal
-    /// after this, no new tasks are needed.
+    /// Returns the definition with the instance count and timestamps cleared. If two results are
+    /// equal, no new tasks are needed.
     pub fn config(&self) -> App {
         App {
             instances: 0,

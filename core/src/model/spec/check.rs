@@ -8,7 +8,7 @@ pub struct HealthCheck {
     pub path: Option<String>,
     pub port_index: Option<u32>,
     pub port: Option<u16>,
-    /// The shell line of a COMMAND check.
+    /// The shell command of a `COMMAND` check.
     pub command: Option<String>,
     pub grace_ms: u64,
     pub interval_ms: u64,
@@ -33,7 +33,7 @@ pub enum HealthCheckKind {
 }
 
 impl HealthCheckKind {
-    /// The text of the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             HealthCheckKind::Http => "HTTP",
@@ -46,7 +46,7 @@ impl HealthCheckKind {
         }
     }
 
-    /// Read the text of the API.
+    /// Parses the name used in the API.
     pub fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "HTTP" => HealthCheckKind::Http,
@@ -61,7 +61,7 @@ impl HealthCheckKind {
     }
 }
 
-/// A generic check (Marathon 1.6): its result is shown, no task is killed for it.
+/// A generic check (Marathon 1.6). Its result is informational and never kills a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     pub probe: CheckProbe,

@@ -1,6 +1,6 @@
-//! An app with every default of Marathon's contract (section 3), for code that builds apps.
+//! The app defaults from Marathon's contract (section 3), for code that builds apps.
 //!
-//! Owns the default numbers of the definition; it never reads a request.
+//! This module defines the default values but does not parse requests.
 
 use crate::model::{
     App, AppId, BYTES_PER_MIB, BackoffStrategy, KillSelection, Network, PPM, Resources, Time,
@@ -8,9 +8,9 @@ use crate::model::{
 };
 use std::collections::BTreeMap;
 
-/// Thousandths of a core an app asks for by default.
+/// The default CPU request, in thousandths of a core.
 pub const CPUS_MILLI_DEFAULT: u64 = 1000;
-/// Memory an app asks for by default, in bytes.
+/// The default memory request, in bytes.
 pub const MEM_BYTES_DEFAULT: u64 = 128 * BYTES_PER_MIB;
 /// Marathon's launch backoff: 1 s, growing by 1.15 up to 300 s.
 pub const BACKOFF_DEFAULT: BackoffStrategy =
@@ -20,7 +20,7 @@ pub const UPGRADE_DEFAULT: UpgradeStrategy =
     UpgradeStrategy { min_health_ppm: PPM, max_over_ppm: PPM };
 
 impl App {
-    /// Build an app that has only an id: one instance on the host network, no ports, no command.
+    /// Builds a default app: one instance on the host network, with no ports and no command.
     pub fn with_defaults(id: AppId) -> App {
         App {
             id,

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 /// Label of an app with the devices that each of its tasks needs:
 /// `usb:10c4:ea60=/dev/zigbee, i2c:1`.
 pub const LABEL_DEVICES: &str = "BRAMBLE_DEVICES";
-/// Largest number of devices of one task.
+/// Maximum number of devices per task.
 pub const TASK_DEVICES_MAX: u32 = 16;
-/// Largest number of devices that one agent offers.
+/// Maximum number of devices that an agent offers.
 pub const OFFERED_DEVICES_MAX: u32 = 256;
 /// The prefixes of device ids.
 pub const DEVICE_KINDS: [&str; 4] = ["usb", "serial", "i2c", "gpio"];
-/// Longest id, in bytes: some vendors write whole sentences into serial numbers.
+/// Maximum id length in bytes. Some vendors put whole sentences into serial numbers.
 const ID_BYTES_MAX: usize = 128;
 
-/// A device that an app asks for.
+/// A device that an app requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceRequest {
     pub id: String,
@@ -31,16 +31,16 @@ pub struct DeviceRequest {
 pub struct OfferedDevice {
     /// Identifies this device on its agent.
     pub key: String,
-    /// The ids by which apps may ask for it.
+    /// The ids by which apps can request the device.
     pub ids: Vec<String>,
-    /// Several tasks may use it at the same time (the lines of a GPIO chip, the addresses of a
-    /// bus).
+    /// Whether several tasks may use the device at once, as with the lines of a GPIO chip or the
+    /// addresses of a bus.
     pub shared: bool,
-    /// A task holds it already.
+    /// Whether a task already holds the device.
     pub taken: bool,
 }
 
-/// A device that a task was given.
+/// A device allocated to a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldDevice {
     pub key: String,
@@ -48,13 +48,13 @@ pub struct HeldDevice {
 }
 
 impl HeldDevice {
-    /// Whether a task that holds this keeps another from having `other`.
+    /// Returns whether holding this device prevents another task from holding `other`.
     pub fn excludes(&self, other: &HeldDevice) -> bool {
         self.key == other.key && !(self.shared && other.shared)
     }
 }
 
-/// A device of a task, as an assignment names it to the agent.
+/// A task's device as it appears in the agent's assignment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskDevice {
     /// The id that the app uses.
@@ -64,8 +64,8 @@ pub struct TaskDevice {
 }
 
 impl App {
-    /// The devices that each task needs; none if the label cannot be read, which validation
-    /// refuses.
+    /// Returns the devices that each task needs. The list is empty if the label is invalid, which
+    /// validation rejects.
     pub fn devices(&self) -> Vec<DeviceRequest> {
         match self.labels.get(LABEL_DEVICES) {
             Some(text) => device_requests(text).unwrap_or_default(),
@@ -129,7 +129,7 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
     Ok(DeviceRequest { id: device_id(id), path: path.map(str::to_string) })
 }
 
-/// `10c4:ea60`, with or without a serial number.
+/// Returns whether the name is a USB id such as `10c4:ea60`, with or without a serial number.
 fn is_usb(name: &str) -> bool {
     let mut parts = name.splitn(3, ':');
     let hex = |part: Option<&str>| {
@@ -138,8 +138,8 @@ fn is_usb(name: &str) -> bool {
     hex(parts.next()) && hex(parts.next()) && parts.next() != Some("")
 }
 
-/// An id in the form that apps and agents share: kernels print USB numbers in lower case, labels on
-/// USB sticks do not.
+/// Normalizes a device id so that apps and agents agree. The kernel prints USB ids in lower case,
+/// but labels on USB sticks do not.
 pub fn device_id(id: &str) -> String {
     let Some(numbers) = id.strip_prefix("usb:") else { return id.to_string() };
     let mut parts = numbers.splitn(3, ':');

@@ -5,7 +5,7 @@ use crate::model::{App, Fetch, PodVolume, Volume, VolumeSource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// By default a node allows none of them.
+/// A kind of host access. Nodes deny all kinds by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Permission {
     /// Containers with full root privileges on the host.
@@ -15,7 +15,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// The node's setting that gives this permission.
+    /// Returns the node setting that grants this permission.
     pub fn setting(self) -> &'static str {
         match self {
             Permission::Privileged => "allow-privileged",
@@ -23,7 +23,7 @@ impl Permission {
         }
     }
 
-    /// What apps may do with this permission.
+    /// Describes the apps that need this permission.
     pub fn describe(self) -> &'static str {
         match self {
             Permission::Privileged => "privileged apps",
@@ -54,7 +54,7 @@ impl App {
                 _ => false,
             });
             let docker = container.docker.as_ref();
-            // Parameters that cannot be parsed are refused elsewhere.
+            // Invalid parameters are rejected elsewhere.
             let given = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
             let given = given.unwrap_or_default();
             files |= !given.volumes.is_empty() || !given.devices.is_empty();

@@ -1,9 +1,8 @@
-//! The pod: several containers that share one network, one lifetime and some directories
-//! (Marathon's contract, section 9).
+//! Pods: containers that share a network, a lifecycle and volumes (Marathon's contract, section 9).
 //!
-//! A pod is placed, deployed, scaled and kept like an app: it is an [`App`] with this additional
-//! part. The fields that both have (networks, counts, strategies, labels, environment) are in the
-//! app; the fields that only a pod has are here.
+//! A pod is scheduled, deployed, scaled and stored like an app: it is an [`App`] with an additional
+//! [`Pod`] part. Common fields (networks, counts, strategies, labels, environment) are in the app,
+//! and pod-specific fields are here.
 
 use crate::model::{
     App, Constraint, EnvValue, Fetch, LinuxInfo, Protocol, ResourceLimits, Resources, TaskCommand,
@@ -14,7 +13,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pod {
-    /// Never empty after validation; their order is the order of their ports.
+    /// Never empty after validation. Ports are allocated in container order.
     pub containers: Vec<PodContainer>,
     pub volumes: Vec<PodVolume>,
 }
@@ -28,13 +27,13 @@ pub struct PodContainer {
     pub resources: Resources,
     pub resource_limits: Option<ResourceLimits>,
     pub endpoints: Vec<Endpoint>,
-    /// `None`: a command that runs with the host's programs.
+    /// `None` runs the command with the host's binaries.
     pub image: Option<PodImage>,
     pub environment: BTreeMap<String, EnvValue>,
     /// `None`: the pod's user.
     pub user: Option<String>,
     pub health_check: Option<PodHealthCheck>,
-    /// Its result is only shown.
+    /// A generic check, whose result is only informational.
     pub check: Option<PodCheck>,
     pub volume_mounts: Vec<VolumeMount>,
     pub artifacts: Vec<Fetch>,
@@ -153,7 +152,7 @@ impl VolumeMount {
 }
 
 impl PodCommand {
-    /// The command as one shell line.
+    /// Returns the command as a shell command line.
     pub fn as_line(&self) -> String {
         match self {
             PodCommand::Shell(line) => line.clone(),
@@ -165,8 +164,8 @@ impl PodCommand {
 }
 
 impl PodExec {
-    /// The command in the form for agents. Arguments go to the image's entrypoint; a command that
-    /// replaces the entrypoint is run by the shell with `exec`.
+    /// Converts the command for the agent. Arguments are passed to the image's entrypoint; a
+    /// command that overrides the entrypoint is run by the shell with `exec`.
     pub fn task_command(&self) -> TaskCommand {
         match &self.command {
             PodCommand::Shell(line) => TaskCommand::Shell(line.clone()),
@@ -178,7 +177,7 @@ impl PodExec {
     }
 }
 
-/// Quote a word so that a shell reads it unchanged.
+/// Quotes a word for the shell.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
@@ -194,7 +193,8 @@ impl Pod {
         self.containers.iter().flat_map(|c| c.endpoints.iter().map(move |e| (c, e)))
     }
 
-    /// Every endpoint with its container and its host port from `ports`, the ports of an instance.
+    /// Returns every endpoint with its container and its host port, taken from an instance's
+    /// `ports`.
     pub fn allocated<'a>(
         &'a self,
         ports: &'a [u16],

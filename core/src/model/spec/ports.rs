@@ -1,5 +1,5 @@
-//! Which host ports an app's tasks need, in definition order: the one place that knows how
-//! definitions, mappings, endpoints and `requirePorts` combine.
+//! Computes the host ports that an app's tasks need, in definition order. This is the only place
+//! that combines port definitions, mappings, endpoints and `requirePorts`.
 
 use crate::model::{App, Protocol};
 
@@ -12,7 +12,7 @@ pub struct PortRequest {
 }
 
 impl Protocol {
-    /// Whether both would listen on the same port of the same transport.
+    /// Returns whether the two protocols have a transport in common, and so cannot share a port.
     pub fn overlaps(self, other: Protocol) -> bool {
         self == other || self == Protocol::UdpTcp || other == Protocol::UdpTcp
     }

@@ -1,13 +1,13 @@
-//! Amounts: integers in base units, so that every replica gets the same sums.
+//! Resource amounts, stored as integers in base units so that every replica computes the same sums.
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes in the MiB that Marathon's `mem` and `disk` count.
+/// Bytes per MiB, the unit of Marathon's `mem` and `disk`.
 pub const BYTES_PER_MIB: u64 = 1024 * 1024;
 /// One million: 100 % of a ratio that is stored in parts per million.
 pub const PPM: u64 = 1_000_000;
 
-/// What a task uses, or what an agent has, without ports.
+/// The resources of a task or an agent, excluding ports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// Thousandths of a core.
@@ -21,7 +21,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Sum, limited to the largest value.
+    /// Returns the saturating sum.
     pub fn plus(&self, other: &Resources) -> Resources {
         Resources {
             cpus_milli: self.cpus_milli.saturating_add(other.cpus_milli),
@@ -31,7 +31,7 @@ impl Resources {
         }
     }
 
-    /// Difference, at least zero in each part.
+    /// Returns the difference, with each resource saturating at zero.
     pub fn minus(&self, other: &Resources) -> Resources {
         Resources {
             cpus_milli: self.cpus_milli.saturating_sub(other.cpus_milli),
@@ -41,7 +41,7 @@ impl Resources {
         }
     }
 
-    /// The larger of both in each part.
+    /// Returns the maximum of each resource.
     pub fn covering(&self, other: &Resources) -> Resources {
         Resources {
             cpus_milli: self.cpus_milli.max(other.cpus_milli),
@@ -51,7 +51,7 @@ impl Resources {
         }
     }
 
-    /// Whether `need` fits into this in every part.
+    /// Returns whether every resource is sufficient for `need`.
     pub fn holds(&self, need: &Resources) -> bool {
         self.cpus_milli >= need.cpus_milli
             && self.mem_bytes >= need.mem_bytes
@@ -74,7 +74,7 @@ impl PortRange {
     }
 }
 
-/// Remove single ports from ranges, splitting where needed. `taken` need not be sorted.
+/// Removes ports from ranges, splitting the ranges where needed. `taken` need not be sorted.
 pub fn without_ports(ranges: &[PortRange], taken: &[u16]) -> Vec<PortRange> {
     let mut taken: Vec<u16> = taken.to_vec();
     taken.sort_unstable();

@@ -1,13 +1,13 @@
-//! The size of a definition, for limits in bytes.
+//! Estimates the size of a definition, for byte limits.
 //!
-//! Masters of different versions must compute the same size, so an encoding cannot be measured: it
+//! Masters of different versions must compute the same size, so the encoded size cannot be used: it
 //! grows with every new field. Only text and the elements of lists and maps count.
 
 use crate::model::App;
 use serde::ser::{self, Serialize};
 use std::fmt::Error;
 
-/// Bytes that each element of a list or map counts for, besides its text.
+/// The size charged for each list or map element, in addition to its text.
 const ELEMENT_BYTES: usize = 16;
 
 impl App {

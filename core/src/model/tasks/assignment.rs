@@ -1,4 +1,4 @@
-//! The tasks that an agent is to run, with everything that it needs to start them.
+//! Assignments: the tasks that an agent must run, with everything needed to start them.
 
 use crate::model::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
@@ -14,14 +14,14 @@ pub struct Assignment {
     pub app_id: AppId,
     pub app_version: Time,
     pub spec: TaskSpec,
-    /// False once the task is to stop.
+    /// False once the task must stop.
     pub run: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
     pub command: TaskCommand,
-    /// `None`: a command that runs with the host's programs.
+    /// `None` runs the command with the host's binaries.
     pub image: Option<TaskImage>,
     pub user: Option<String>,
     /// The complete environment, except `MESOS_SANDBOX`, in order.
@@ -39,15 +39,15 @@ pub struct TaskSpec {
     /// Host ports in definition order, for checks by index.
     pub host_ports: Vec<u16>,
     pub tty: bool,
-    /// Files to bring into the sandbox before start, in order.
+    /// Files to fetch into the sandbox before the task starts, in order.
     #[serde(default)]
     pub fetch: Vec<Fetch>,
     #[serde(default)]
     pub readiness: Vec<ReadinessProbe>,
-    /// The generic check: its result is only shown.
+    /// The generic check, whose result is only informational.
     #[serde(default)]
     pub check: Option<Check>,
-    /// The persistent volumes among `volumes`: with the agent's directory for each one.
+    /// The persistent volumes in `volumes`, each with its directory on the agent.
     #[serde(default)]
     pub local_volumes: Vec<LocalVolume>,
     /// Containers of a pod, in definition order; empty for an app. If there are any, this
@@ -64,8 +64,8 @@ pub struct TaskSpec {
     /// Devices of the agent that the task gets.
     #[serde(default)]
     pub devices: Vec<TaskDevice>,
-    /// The ports on which the task listens, for checks by index: of the host's network, or of its
-    /// own. Empty if the master is of an older version: then checks use `host_ports`.
+    /// The ports that the task listens on, in the host's network or its own, for checks by index.
+    /// Older masters leave this empty, in which case checks use `host_ports`.
     #[serde(default)]
     pub check_ports: Vec<u16>,
     /// Clients are waiting for the task, so its checks also run between their intervals until they
@@ -103,8 +103,8 @@ pub struct DisconnectPolicy {
     pub backoff: BackoffStrategy,
     /// The task must not run twice: it runs only while its agent holds a lease.
     pub leased: bool,
-    /// Only an operator replaces the task, so the agent waives the lease. `leased` stays set for
-    /// older agents, which do not keep two tasks off one volume.
+    /// Only an operator can replace the task, so the agent waives the lease. `leased` stays set for
+    /// older agents, which do not prevent two tasks from sharing a volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub irreplaceable: bool,
     /// Stop the task after this long; `None` = keep it running.
@@ -112,8 +112,8 @@ pub struct DisconnectPolicy {
     /// Whether the task is restarted when it exits.
     #[serde(default)]
     pub after_end: ExitPolicy,
-    /// The executor enforces `stop_after_ms` too, by a longer lease, so that the task ends even
-    /// without its agent. Older agents ignore this.
+    /// The executor also enforces `stop_after_ms`, through an extended lease, so that the task
+    /// stops even if its agent is down. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
 }
@@ -123,7 +123,7 @@ impl DisconnectPolicy {
         self.leased || self.fenced
     }
 
-    /// The task's deadline while its agent holds a lease until `until_ms`; 0 stands for no lease.
+    /// Returns the task's deadline when its agent's lease expires at `until_ms`; 0 means no lease.
     pub fn deadline(&self, until_ms: u64) -> u64 {
         let longer = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
         until_ms.saturating_add(longer.unwrap_or_default())
@@ -153,20 +153,21 @@ impl Default for DisconnectPolicy {
     }
 }
 
-/// One container of a pod: a task beside the others, on the pod's network.
+/// A container of a pod, which runs as a separate task on the pod's network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodTask {
     /// Name in the pod's definition.
     pub name: String,
-    /// `<instance>.<name>.<incarnation>`: names its sandbox, its logs and its status.
+    /// `<instance>.<name>.<incarnation>`, which identifies the container's sandbox, logs and
+    /// status.
     pub task_id: TaskId,
-    /// Its `network`, `host_ports` and `pod` are unused: the pod's apply.
+    /// The `network`, `host_ports` and `pod` fields are unused; the pod's values apply.
     pub spec: TaskSpec,
     /// The pod's shared directories that the container mounts.
     pub shared: Vec<SharedMount>,
 }
 
-/// A directory of the pod, as one container sees it: empty at first and removed with the pod.
+/// A container's mount of an ephemeral pod volume, which starts empty and is removed with the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedMount {
     /// Name of the volume: containers with the same name here share the directory.
@@ -199,12 +200,12 @@ pub struct TaskImage {
     pub force_pull: bool,
     /// `docker run` options the app gave, in order.
     pub parameters: Vec<(String, String)>,
-    /// Start in the sandbox if the image names no directory, as Mesos' own containerizer does;
-    /// Docker starts in the root directory.
+    /// Start in the sandbox if the image sets no working directory, as the Mesos containerizer
+    /// does. Docker starts in the root directory.
     #[serde(default)]
     pub in_sandbox: bool,
-    /// The digests that the name stands for in this cluster, one for each platform; empty = any
-    /// image of that name.
+    /// The digests that the name resolves to in this cluster, one per platform. If empty, any image
+    /// with that name is accepted.
     #[serde(default)]
     pub digests: Vec<String>,
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 /// Number of recent task exits retained per app.
 pub const EXITS_MAX: u32 = 5;
-/// After this many failures in a row on one agent, others are preferred: a single failure may be
-/// chance.
+/// The number of consecutive failures on an agent after which other agents are preferred. A single
+/// failure may be a coincidence.
 pub const FAILURES_TO_AVOID: u32 = 2;
-/// For how long an agent is avoided after the last failure there.
+/// How long an agent is avoided after the last failure on it.
 const AVOIDED_FOR_MS: u64 = 10 * 60 * 1000;
-/// A task that ran for so long did not fail because of its agent.
+/// If a task ran for this long, its failure is not attributed to its agent.
 const STABLE_RUNTIME_MS: u64 = 60 * 1000;
 
 /// The exit of a task that no user or master had stopped.
@@ -25,19 +25,19 @@ pub struct TaskExit {
     pub message: String,
     /// Exit code, or 128 + signal.
     pub exit_code: Option<i32>,
-    /// `None`: it never ran.
+    /// `None` if the task never ran.
     pub started_at: Option<Time>,
     pub at: Time,
-    /// How often the agent had restarted the task by itself.
+    /// The number of local restarts by the agent.
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error.
     pub last_words: String,
 }
 
-/// Failures of an app's present configuration on one agent.
+/// Failures of an app's current configuration on one agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
-    /// In a row.
+    /// The number of consecutive failures.
     pub count: u32,
     pub last: Time,
 }
@@ -84,8 +84,8 @@ impl AppRecord {
         self.ends.drain(..surplus);
     }
 
-    /// Agents where the app failed so often lately that other agents are preferred, with the number
-    /// of failures.
+    /// Returns the agents to avoid because the app recently failed there repeatedly, with the
+    /// failure counts.
     pub fn avoided(&self, now: Time) -> BTreeMap<AgentId, u32> {
         let avoided = |failures: &Failures| {
             failures.count >= FAILURES_TO_AVOID && now.since_ms(failures.last) < AVOIDED_FOR_MS
@@ -97,7 +97,7 @@ impl AppRecord {
     /// Returns the latest version with a different configuration that worked. If no configuration
     /// is known to have worked, returns the latest different one.
     pub fn rollback_target(&self) -> Option<&App> {
-        // A restart also makes a version, but with the same configuration.
+        // A restart also creates a version, but with the same configuration.
         let config = self.app.last_config_change;
         let others = || {
             let earlier = self.versions.iter().map(Arc::as_ref).rev();

@@ -14,12 +14,12 @@ pub struct Instance {
     /// Version of the app this instance was created from.
     pub version: Time,
     pub goal: Goal,
-    /// When it was created, when its last task ended, or when its agent last reported on a task
-    /// that does not run yet.
+    /// When the instance was created, its last task exited, or its agent last reported on a task
+    /// that is not running yet.
     pub since: Time,
     /// Number of the current or next task, from 1.
     pub incarnation: u32,
-    /// `None`: waits to be placed on an agent.
+    /// `None` while the instance is waiting to be scheduled.
     pub task: Option<Task>,
     /// Set with the first task if the app has persistent volumes; from then on the instance runs
     /// only on that agent.
@@ -33,7 +33,7 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Build an instance of an app's `version` that waits for its first place since `since`.
+    /// Builds a pending instance of an app's `version`, created at `since`.
     pub fn waiting(id: InstanceId, app_id: AppId, version: Time, since: Time) -> Self {
         let goal = Goal::Running;
         Self {
@@ -54,13 +54,13 @@ impl Instance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
     Running,
-    /// To be stopped and then forgotten.
+    /// Stop the instance and then remove it.
     Decommissioned,
-    /// To be stopped, and kept with its reserved volumes until it is needed again.
+    /// Stop the instance, and retain it with its reserved volumes until it is needed again.
     Stopped,
 }
 
-/// One run on one agent. Its state never goes back.
+/// One execution of an instance on an agent. Its state only moves forward.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
@@ -74,7 +74,7 @@ pub struct Task {
     pub ports: Vec<u16>,
     pub resources: Resources,
     pub state: TaskState,
-    /// Sequence of the last report applied; older ones change nothing.
+    /// The sequence number of the last applied report. Older reports are ignored.
     pub last_sequence: u32,
     pub staged_at: Time,
     pub started_at: Option<Time>,
@@ -82,18 +82,19 @@ pub struct Task {
     pub ip: Option<String>,
     /// Last result of the health checks; `None` while unknown or without checks.
     pub healthy: Option<bool>,
-    /// The last message of the agent: progress while staging ("pulling ..."), reason at the end.
+    /// The agent's last message: progress while staging ("pulling ..."), or the reason for the
+    /// exit.
     pub message: String,
     /// The last change of each probe's result.
     #[serde(default)]
     pub probes: TaskProbes,
-    /// A resize that is under way, or was refused.
+    /// A resize that is in progress or was rejected.
     #[serde(default)]
     pub resize: Option<Resize>,
     /// Why the task may no longer stay on its agent, as text.
     #[serde(default)]
     pub misplaced: Option<String>,
-    /// Since when the task is to move only to balance the load, although its place is suitable.
+    /// When the task was selected for rebalancing. Its current placement is still valid.
     #[serde(default)]
     pub rebalanced: Option<Time>,
     /// For a pod: its containers, in definition order; empty for an app.
@@ -108,7 +109,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Build a task that was placed at `at`; its agent has not reported on it yet.
+    /// Builds a task that was scheduled at `at` and that its agent has not reported on yet.
     pub fn staging(id: TaskId, agent_id: AgentId, host: &str, at: Time) -> Self {
         Self {
             id,
@@ -140,15 +141,15 @@ impl Task {
     }
 }
 
-/// One container of a pod, as the cluster knows it. Its state never goes back, unless the agent has
-/// restarted the whole pod by itself.
+/// The cluster's record of a pod container. Its state only moves forward, unless the agent has
+/// restarted the whole pod locally.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskContainer {
-    /// The agent's last report on it.
+    /// The status that the agent last reported.
     pub status: ContainerStatus,
-    /// When it reached its present state.
+    /// When the container entered its current state.
     pub since: Time,
-    /// When anything in its status changed last.
+    /// When any part of the status last changed.
     pub changed: Time,
 }
 
@@ -165,7 +166,7 @@ impl TaskContainer {
         Self { status, since: now, changed: now }
     }
 
-    /// Apply an agent's report at `now`; returns whether the state has changed.
+    /// Applies an agent's report at `now` and returns whether the state changed.
     pub fn apply_status(&mut self, told: &ContainerStatus, now: Time) -> bool {
         let was = self.status.state;
         let state = was.max(told.state);
@@ -199,8 +200,8 @@ impl TaskState {
         self >= TaskState::Finished
     }
 
-    /// Whether a task in this state makes its app wait before the next launch (Marathon,
-    /// section 8: every ending but a kill).
+    /// Returns whether this state delays the app's next launch. Every terminal state except
+    /// `Killed` does (Marathon, section 8).
     pub fn delays_launch(self) -> bool {
         self.is_terminal() && self != TaskState::Killed
     }
@@ -223,17 +224,18 @@ impl TaskState {
 /// The prefix of the message of a task that exited by itself, as in Mesos.
 pub const EXITED_WITH: &str = "Command exited with status";
 
-/// An agent's report on a task. The agent keeps it until the master has committed it.
+/// An agent's status update for a task. The agent retains it until the master has committed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStatus {
     pub task_id: TaskId,
-    /// Counts the reports of one task from 1; a master ignores a report that it has already seen.
+    /// The per-task sequence number, starting at 1. Masters ignore updates that they have already
+    /// seen.
     pub sequence: u32,
     pub state: TaskState,
     pub message: String,
     pub healthy: Option<bool>,
     pub ip: Option<String>,
-    /// Exit code, or 128 + signal; only at the end.
+    /// The exit code, or 128 + signal; set only in a terminal status.
     pub exit_code: Option<i32>,
     /// The results of its probes; `None` while there are none.
     #[serde(default)]
@@ -247,7 +249,7 @@ pub struct TaskStatus {
     /// Number of local restarts while the agent was disconnected.
     #[serde(default)]
     pub restarts: u32,
-    /// The last lines that the task wrote to its standard error; only at the end of a failed task.
+    /// The last lines that the task wrote to standard error; set only when the task has failed.
     #[serde(default)]
     pub last_words: String,
 }
@@ -259,7 +261,7 @@ pub struct ContainerStatus {
     pub state: TaskState,
     pub message: String,
     pub healthy: Option<bool>,
-    /// Exit code, or 128 + signal; only at the end.
+    /// The exit code, or 128 + signal; set only in a terminal status.
     pub exit_code: Option<i32>,
 }
 

@@ -14,29 +14,32 @@ use crate::model::Time;
 
 /// How long a task may run without contact to a leader, in milliseconds.
 pub const LEASE_MS: u64 = 10_000;
-/// The time waited after the lease before another task replaces this one, in milliseconds.
+/// How long to wait after a lease expires before the task is replaced, in milliseconds.
 pub const LEASE_MARGIN_MS: u64 = 5_000;
-/// The time between two renewals by an agent, in milliseconds: three in a row may be lost.
+/// The interval at which an agent renews its lease, in milliseconds. Three consecutive renewals may
+/// be lost.
 pub const LEASE_RENEW_MS: u64 = 2_000;
-/// The last part of a lease, in which the task is to stop, in milliseconds.
+/// The grace period at the end of a lease during which the task must stop, in milliseconds.
 pub const LEASE_GRACE_MS: u64 = 2_000;
 
 /// The minimum time that a task runs without a master before it is asked to stop. The last renewal
 /// may be a full renewal interval old.
 pub const GUARANTEED_RUNTIME_MS: u64 = LEASE_MS - LEASE_RENEW_MS - LEASE_GRACE_MS;
 
-/// Returns when all leases have certainly expired on an agent that is unreachable since `away`.
+/// Returns when all leases have certainly expired on an agent that has been unreachable since
+/// `away`.
 pub fn certainly_expired_at(away: Time) -> Time {
     away.plus_ms(LEASE_MS + LEASE_MARGIN_MS)
 }
 
-/// Whether a task may begin at `now_ms` under a lease until `until_ms`: it must not if it would
-/// have to stop at once.
+/// Returns whether a task may start at `now_ms` under a lease that expires at `until_ms`. It may
+/// not if it would have to stop immediately.
 pub fn may_begin(until_ms: u64, now_ms: u64) -> bool {
     until_ms.saturating_sub(LEASE_GRACE_MS) > now_ms
 }
 
-/// When a task is asked to stop, and when it is killed, under a lease until `until_ms`.
+/// Returns when a task is asked to stop and when it is killed, under a lease that expires at
+/// `until_ms`.
 pub fn stop_and_kill_times(until_ms: u64) -> (u64, u64) {
     (until_ms.saturating_sub(LEASE_GRACE_MS), until_ms)
 }

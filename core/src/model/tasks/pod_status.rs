@@ -4,14 +4,14 @@ use crate::model::{App, Goal, Instance, State, Task, TaskState, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PodInstanceState {
-    /// Not placed yet.
+    /// Not scheduled yet.
     Pending,
     /// Starting.
     Staging,
     Stable,
     /// A container is unhealthy, or the agent is unreachable.
     Degraded,
-    /// Ended, or being stopped.
+    /// Exited or stopping.
     Terminal,
 }
 
@@ -48,7 +48,7 @@ impl Instance {
         }
     }
 
-    /// Since when it has this status, as far as is known.
+    /// Returns the best known time at which the instance entered its current status.
     pub fn pod_state_since(&self) -> Time {
         let Some(task) = &self.task else { return self.since };
         let began = task.started_at.unwrap_or(task.staged_at);
@@ -57,7 +57,7 @@ impl Instance {
 }
 
 impl Task {
-    /// When the task last changed, as far as is known.
+    /// Returns the best known time of the task's last change.
     pub fn changed_at(&self) -> Time {
         let began = self.started_at.unwrap_or(self.staged_at);
         self.containers.iter().map(|c| c.changed).fold(began, Time::max)

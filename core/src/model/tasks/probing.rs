@@ -14,7 +14,7 @@ pub struct ProbeReport {
     pub check: Option<CheckResult>,
 }
 
-/// One health check at the last change of its result.
+/// The status of a health check when its result last changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// `None` until a probe has counted.
@@ -29,7 +29,7 @@ pub struct HealthReport {
 pub struct ReadinessResult {
     pub name: String,
     pub ready: bool,
-    /// Only if the check asks to preserve it.
+    /// Set only if the check has `preserveLastResponse`.
     pub last_response: Option<ProbeResponse>,
 }
 
@@ -37,14 +37,14 @@ pub struct ReadinessResult {
 pub struct ProbeResponse {
     pub status: u16,
     pub content_type: String,
-    /// Cut to a bounded length.
+    /// Truncated to a bounded length.
     pub body: String,
 }
 
 /// The last result of a generic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckResult {
-    /// `None`: it did not end in time, or could not be run.
+    /// The exit code; `None` if the command timed out or could not be run.
     Exit(Option<i32>),
     /// `None`: no response.
     Http(Option<u16>),
@@ -71,7 +71,7 @@ pub struct HealthResult {
 }
 
 impl TaskProbes {
-    /// Apply an agent's report at `now`.
+    /// Applies an agent's report at `now`.
     pub fn apply_report(&mut self, report: &ProbeReport, now: Time) {
         self.health.resize_with(report.health.len(), HealthResult::default);
         for (known, told) in self.health.iter_mut().zip(&report.health) {

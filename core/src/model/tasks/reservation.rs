@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     pub agent_id: AgentId,
-    /// The agent's name when it was reserved.
+    /// The agent's name at the time of the reservation.
     pub host: String,
     /// In the order of the definition.
     pub volumes: Vec<LocalVolume>,
@@ -25,7 +25,7 @@ pub struct Reservation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalVolume {
     pub id: VolumeId,
-    /// As the app writes it, relative to the sandbox; for a pod, the volume's name.
+    /// The path from the app definition, relative to the sandbox. For a pod, the volume's name.
     pub container_path: String,
     /// The reserved size; nothing prevents the task from writing more.
     pub size_bytes: u64,
@@ -38,14 +38,14 @@ pub struct RetainedData {
     pub reservation: Reservation,
     /// Number of the next task if the instance is reused.
     pub incarnation: u32,
-    /// Since when the data is unused.
+    /// When the data became unused.
     pub since: Time,
 }
 
 /// How long the data of a removed instance is retained.
 pub const DATA_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Retained data may use an agent's disk size divided by this. Beyond that, the oldest data is
-/// deleted first.
+/// Retained data may use up to an agent's disk size divided by this value. Beyond that, the oldest
+/// data is deleted first.
 pub const RETAINED_DISK_DIVISOR: u64 = 4;
 
 impl RetainedData {
@@ -56,17 +56,17 @@ impl RetainedData {
 }
 
 impl VolumeId {
-    /// Compose the id of a volume: `<safe app id>#<container path>#<uuid of the instance>`.
+    /// Builds a volume id: `<safe app id>#<container path>#<instance UUID>`.
     ///
-    /// The instance's UUID is never given twice and no two of its volumes have one path, so the id
-    /// is unique for all time, and a volume that was given up is never needed again.
+    /// Instance UUIDs are never reused and an instance's volumes have distinct paths, so the id is
+    /// unique forever and a released volume is never needed again.
     pub fn compose(instance: &InstanceId, app: &AppId, container_path: &str) -> Self {
         let prefix = InstanceId::prefix(app);
         let uuid = instance.0.strip_prefix(&prefix).unwrap_or(&instance.0);
         Self(format!("{}#{container_path}#{uuid}", app.safe()))
     }
 
-    /// The UUID at its end.
+    /// Returns the instance UUID at the end of the id.
     pub fn uuid(&self) -> &str {
         self.0.rsplit_once('#').map_or("", |(_, uuid)| uuid)
     }
@@ -90,12 +90,12 @@ impl Reservation {
         })
     }
 
-    /// The resources that it takes on its agent.
+    /// Returns the resources that the reservation takes on its agent.
     pub fn resources(&self) -> Resources {
         disk(self.volumes.iter().map(|v| v.size_bytes))
     }
 
-    /// Whether these are the volumes that an app defines.
+    /// Returns whether the reserved volumes match the app's definition.
     pub fn fits(&self, app: &App) -> bool {
         let own = self.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
         own.eq(app.local_volumes())
@@ -103,7 +103,8 @@ impl Reservation {
 }
 
 impl App {
-    /// Path (of a pod: name) and bytes of each persistent volume, in the order of the definition.
+    /// Returns the path (for a pod, the name) and size in bytes of each persistent volume, in
+    /// definition order.
     pub fn local_volumes(&self) -> impl Iterator<Item = (&str, u64)> {
         let own = self.container.iter().flat_map(|c| &c.volumes).filter_map(|v| match v {
             Volume::Persistent { container_path, size_mib, .. } => Some((container_path, size_mib)),

@@ -16,9 +16,9 @@ pub const LABEL_ON_PARTITION: &str = "BRAMBLE_ON_PARTITION";
 /// The deadlines for an instance on an unreachable agent. `None` means never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Toleration {
-    /// From this time the instance does not count: another one is launched.
+    /// When the instance stops counting, so that a replacement is launched.
     pub inactive: Option<Time>,
-    /// From this time the instance is forgotten, and its task is killed if the agent returns.
+    /// When the instance is removed. If the agent returns later, the task is killed.
     pub expunge: Option<Time>,
 }
 
@@ -38,7 +38,7 @@ impl State {
         self.inactive.contains(id)
     }
 
-    /// Mesos' name of a task's state, as far as the master can know it.
+    /// Returns the Mesos name of a task's state, to the best of the master's knowledge.
     pub fn state_name(&self, task: &Task) -> &'static str {
         let unknown = self.is_unreachable(task) && !task.state.is_terminal();
         if unknown { TASK_UNREACHABLE } else { task.state.as_str() }
@@ -59,12 +59,12 @@ impl State {
         }
         let single = app.is_singleton();
         let over = if single { certainly_expired_at(since) } else { since };
-        // The next run must wait for such a run, even after it was killed.
+        // A fenced run blocks the job's next run, even after it was killed.
         let fenced = self.level >= FENCED_RUNS_LEVEL
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
-            // The instance should stop, but its agent cannot be told so.
+            // The instance should stop, but its agent cannot be notified.
             return Some(Toleration { inactive: (!single).then_some(since), expunge: Some(over) });
         }
         Some(match app.unreachable {
