@@ -1,7 +1,8 @@
-//! Orders certificates from an ACME server (RFC 8555) for route hosts whose apps specify none.
+//! Orders certificates from an ACME server (RFC 8555) for route hosts whose apps do not specify a
+//! certificate.
 //!
-//! Orders run one at a time. The gateways of all nodes respond to the HTTP-01 challenge on port 80.
-//! The account and the certificates are stored as cluster secrets.
+//! Orders run one at a time. Every node's gateway responds to the HTTP-01 challenge on port 80. The
+//! account and the certificates are stored as cluster secrets.
 
 mod client;
 
@@ -115,7 +116,7 @@ impl Acme {
         present.iter().filter(|(host, _)| *host != API_HOST).map(one).collect()
     }
 
-    /// Orders missing certificates and renews expiring ones until `stop`.
+    /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
     pub async fn run(&self, stop: CancellationToken) {
         let Some(server) = &self.server else { return };
         self.refused.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -244,8 +245,8 @@ impl Acme {
         }
         let mail = server.mail.as_ref().map(|mail| format!("mailto:{mail}"));
         let contact: Vec<&str> = mail.iter().map(String::as_str).collect();
-        // The documentation of the setting states that configuring a server accepts its terms of
-        // service.
+        // Configuring a server implies accepting its terms of service, as the setting's
+        // documentation states.
         let new = NewAccount {
             contact: &contact,
             terms_of_service_agreed: true,

@@ -1,8 +1,8 @@
-//! Files that clients put on this node for tasks to fetch (`--artifact-store`).
+//! Stores files that clients upload to this node for tasks to fetch (`--artifact-store`).
 //!
-//! This module owns `<data>/artifacts`: `files` with the complete files under their names, and
-//! `incoming` for files that are still arriving. A file appears only once it is complete. It is
-//! only on this node: no other master has a copy.
+//! This module owns `<data>/artifacts`. Uploads are written to `incoming` and moved to their path
+//! under `files` when complete, so partial files are never visible. Artifacts are local to this
+//! node and are not replicated to other masters.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 
-/// Largest file in bytes.
+/// Maximum size of an artifact in bytes.
 pub const ARTIFACT_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Bytes of all files together.
+/// Maximum total size of all artifacts in bytes.
 pub const ARTIFACTS_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-/// The smallest size that is counted for a file, so that the number of empty files is limited too.
+/// Minimum size charged against the quota per file, which also limits the number of empty files.
 const FILE_BYTES_MIN: u64 = 4096;
-/// Largest number of bytes in a path, and in one part of it.
+/// Maximum length of a path, and of a path segment, in bytes.
 const PATH_BYTES_MAX: usize = 1024;
 const PART_BYTES_MAX: usize = 200;
 
@@ -58,10 +58,10 @@ fn io_error(doing: &'static str) -> impl FnOnce(io::Error) -> ArtifactError {
 pub struct ArtifactPath(String);
 
 impl ArtifactPath {
-    /// Parse a relative path.
+    /// Parses a relative path.
     ///
     /// # Errors
-    /// [`ArtifactError::Path`] for one with `..`, hidden, empty or overlong parts.
+    /// [`ArtifactError::Path`] if a segment is `..`, hidden, empty or too long.
     pub fn parse(text: &str) -> Result<Self, ArtifactError> {
         let good = |part: &str| {
             !part.is_empty()
@@ -87,12 +87,12 @@ impl fmt::Display for ArtifactPath {
     }
 }
 
-/// The files of one node.
+/// A node's artifact store.
 #[derive(Debug)]
 pub struct Artifacts {
     files: PathBuf,
     incoming: PathBuf,
-    /// The counted bytes, including files that are still arriving.
+    /// Bytes charged against the quota, including uploads in progress.
     used: AtomicU64,
     next: AtomicU64,
     /// Held while directories are created or removed.
@@ -100,10 +100,10 @@ pub struct Artifacts {
 }
 
 impl Artifacts {
-    /// Open the store in `dir`, which is created if missing; incomplete files are removed.
+    /// Opens the store in `dir`, creating the directory if needed and removing incomplete uploads.
     ///
     /// # Errors
-    /// The directory cannot be made or read.
+    /// The directory cannot be created or read.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let (files, incoming) = (dir.join("files"), dir.join("incoming"));
         match fs::remove_dir_all(&incoming) {
@@ -130,10 +130,10 @@ impl Artifacts {
         Ok(incoming)
     }
 
-    /// Open a file, and return its length.
+    /// Opens an artifact and returns the file with its length.
     ///
     /// # Errors
-    /// There is no such file, or it cannot be read.
+    /// The artifact does not exist or cannot be read.
     pub async fn read(&self, path: &ArtifactPath) -> Result<(tokio::fs::File, u64), ArtifactError> {
         let unknown = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
@@ -149,10 +149,10 @@ impl Artifacts {
         }
     }
 
-    /// Remove a file, and the directories that become empty.
+    /// Removes an artifact and any directories that become empty.
     ///
     /// # Errors
-    /// There is no such file, or it cannot be removed.
+    /// The artifact does not exist or cannot be removed.
     pub fn remove(&self, path: &ArtifactPath) -> Result<(), ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         let place = self.file_path(path);
@@ -161,7 +161,7 @@ impl Artifacts {
         self.release(counted(length));
         let above = place.ancestors().skip(1).take_while(|above| *above != self.files);
         for directory in above {
-            // Not empty: it contains other files.
+            // Stop at the first directory that is not empty.
             if fs::remove_dir(directory).is_err() {
                 break;
             }
@@ -186,7 +186,7 @@ impl Artifacts {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Move a complete file to its path; returns whether it replaced one.
+    /// Moves a completed upload to its path. Returns whether it replaced an existing artifact.
     fn commit(&self, from: &Path, path: &ArtifactPath) -> Result<bool, ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         let place = self.file_path(path);
@@ -217,10 +217,10 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Add to the file.
+    /// Appends a chunk to the file.
     ///
     /// # Errors
-    /// The file is too large, the store is full, or writing fails.
+    /// The file is too large, the store is full, or the write fails.
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ArtifactError> {
         let after = self.bytes + chunk.len() as u64;
         if after > ARTIFACT_BYTES_MAX {
@@ -232,10 +232,10 @@ impl Incoming {
         file.write_all(chunk).await.map_err(io_error("write"))
     }
 
-    /// Store the file as an artifact; returns whether it replaced one.
+    /// Stores the file as an artifact. Returns whether it replaced an existing artifact.
     ///
     /// # Errors
-    /// The path is taken by a directory, or writing fails.
+    /// The path conflicts with a directory, or the write fails.
     pub async fn commit(mut self, path: ArtifactPath) -> Result<bool, ArtifactError> {
         if let Some(mut file) = self.file.take() {
             file.flush().await.map_err(io_error("write"))?;
@@ -256,7 +256,7 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         if !self.committed {
             self.store.release(counted(self.bytes));
-            // The next start removes it at the latest.
+            // If this fails, the file is removed at the next startup.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -266,7 +266,7 @@ fn counted(length: u64) -> u64 {
     length.max(FILE_BYTES_MIN)
 }
 
-/// The length of the file at `place`, if there is one.
+/// Returns the length of the file at `place`, if it exists.
 fn existing(place: &Path) -> Option<u64> {
     fs::metadata(place).ok().filter(fs::Metadata::is_file).map(|about| about.len())
 }

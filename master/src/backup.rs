@@ -75,17 +75,18 @@ pub enum BackupError {
     Keys(#[from] BootstrapError),
 }
 
-/// The content of a backup. Field names are the format; only optional ones may be added.
+/// The contents of a backup. The field names are part of the file format, and new fields must be
+/// optional.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub cluster_id: String,
-    /// Cluster time when it was made.
+    /// Cluster time at which the backup was created.
     pub made_at: Time,
-    /// The last log index that it includes.
+    /// Index of the last log entry included in the backup.
     pub index: u64,
-    /// The version of bramble that made it.
+    /// The version of bramble that created the backup.
     pub bramble: String,
-    /// A snapshot file, as [`crate::consensus`] writes them.
+    /// A snapshot file in the format of [`crate::consensus`].
     #[serde(with = "octets")]
     pub snapshot: Vec<u8>,
     /// The CA's key (PKCS#8) and certificate (DER).
@@ -113,7 +114,7 @@ mod octets {
     }
 }
 
-/// Makes backups of this master's cluster.
+/// Creates backups of this master's cluster.
 pub struct Backups {
     pub consensus: Arc<Consensus>,
     pub vault: Arc<Vault>,

@@ -1,9 +1,9 @@
 //! Tracks each node's open links to this master, and detects cloned nodes.
 //!
-//! Each bramble process picks a random incarnation number (`life`) at startup. After a restart,
-//! either the new incarnation has the same address or the previous one no longer responds. A second
-//! incarnation while the previous one still responds indicates a cloned disk. It must not act for
-//! the node, because two voters with one key would vote twice.
+//! Each bramble process picks a random incarnation number (`life`) at startup. After a restart, the
+//! new incarnation either has the same address, or the previous incarnation no longer responds. If
+//! both incarnations respond, the node's disk has been cloned. The clone must not act for the node,
+//! because two voters with the same key would vote twice.
 
 use bramble_core::model::NodeId;
 use bramble_net::Dismissal;
@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Largest number of links stored for each node; more than a node needs.
+/// Maximum number of links tracked per node, which is more than a node needs.
 const LINKS_MAX: usize = 16;
 /// Timeout for a response from the previous process.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a detected clone is rejected without another probe.
 const CLONE_CACHE_TTL: Duration = Duration::from_secs(2);
-/// How long a clone is shown after its last contact.
+/// How long a clone is reported after its last contact.
 const CLONE_RETENTION: Duration = Duration::from_secs(600);
 
 /// The open links and the accepted incarnation of each node.
@@ -52,7 +52,7 @@ struct Clone {
 }
 
 impl Callers {
-    /// Store a link that a node has opened.
+    /// Registers a link that a node has opened.
     pub fn register(&self, node: &NodeId, connection: &Connection) {
         let mut links = self.links();
         let known = links.entry(node.clone()).or_default();
@@ -100,8 +100,8 @@ impl Callers {
             return false;
         }
         let Some(first) = responding_address(&others).await else {
-            // The earlier process has died unnoticed: close its links, so that they do not block
-            // the new one.
+            // The previous process died unnoticed. Close its links so that they do not block the
+            // new process.
             others.iter().for_each(|gone| gone.close(1u32.into(), b"another process took over"));
             return self.others(node, life, link).is_empty();
         };
@@ -122,7 +122,8 @@ impl Callers {
         let mut links = self.links();
         let known = links.entry(node.clone()).or_default();
         known.retain(|caller| caller.connection.close_reason().is_none());
-        // A node has one port: a process that sends from there has replaced the earlier one.
+        // A node uses a single port, so a process at the same address has replaced the previous
+        // process.
         let here = link.remote_address();
         let other = |caller: &&Caller| {
             caller.incarnation != 0

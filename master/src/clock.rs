@@ -1,16 +1,17 @@
 //! Cluster time: the leader stamps it on commands, and every deadline is compared with it.
 //!
 //! Only this module reads the wall clock. Cluster time is a base plus the monotonic time elapsed
-//! since, so wall clock jumps do not affect it. A master chooses the base when it becomes the
-//! leader: its wall clock, unless cluster time is already ahead. Cluster time that has once reached
-//! 2099 continues from there.
+//! since, so wall clock jumps do not affect it. A master sets the base to its wall clock when it
+//! becomes the leader, unless cluster time is already ahead. Cluster time therefore never goes
+//! back: if it ever reaches 2099, it continues from there.
 //!
 //! The wall clock is not fully trusted:
-//! - A clock that shows a time before the first release of bramble is not set yet (a Raspberry Pi
-//!   at boot). When it is set, the leader's time jumps forward to it, once.
+//!
+//! - A clock that predates the first release of bramble is considered unset, as on a Raspberry Pi
+//!   at boot. When the clock is set, the leader's time jumps forward to it, once.
 //! - A master that has followed a live leader takes the time from that leader, and uses its own
-//!   wall clock only if it is ahead by at most [`CLOCK_SKEW_MAX`]. Otherwise, electing a master whose
-//!   clock is decades ahead would expire every deadline.
+//!   wall clock only if it is ahead by at most [`CLOCK_SKEW_MAX`]. Otherwise, electing a master
+//!   whose clock is decades ahead would expire every deadline.
 
 use bramble_core::model::Time;
 use std::fmt;
@@ -18,21 +19,23 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
-/// 2026-01-01T00:00:00Z, before the first release: a clock that is set never shows an earlier time.
+/// 2026-01-01T00:00:00Z, which predates the first release. A clock that shows an earlier time is
+/// unset.
 const EARLIEST_VALID_TIME: Time = Time(1_767_225_600_000);
-/// How far a new leader's wall clock may be ahead of the time that it knows as a follower: more
-/// than the time between two commands in an idle cluster, less than the error of a clock that is
-/// really wrong.
+/// How far a new leader's wall clock may be ahead of the cluster time that it learned as a
+/// follower. The limit is longer than the gap between commands in an idle cluster, but shorter than
+/// the error of a badly set clock.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(24 * 3600);
-/// For tests only: seconds added to this process's wall clock, may be negative.
+/// Test-only environment variable with an offset for this process's wall clock, in seconds. The
+/// offset may be negative.
 const OFFSET_VARIABLE: &str = "BRAMBLE_TEST_CLOCK_OFFSET_S";
 
-/// The source of the wall clock. Simulations have their own.
+/// The source of wall-clock time, which simulations replace.
 #[derive(Clone)]
 pub struct WallClock(Arc<dyn Fn() -> Time + Send + Sync>);
 
 impl WallClock {
-    /// Build a wall clock from a function.
+    /// Creates a wall clock from a function.
     pub fn new(read: impl Fn() -> Time + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
@@ -79,11 +82,11 @@ pub struct ClusterClock {
 struct Inner {
     base: Time,
     since: Instant,
-    /// Whether the base is a leader's time: this master's or another one's.
+    /// Whether the base came from a leader, either this master or another.
     synced: bool,
     /// The wall clock was not set when the base was taken from it.
     awaits_wall: bool,
-    /// Whether the wall clock is good enough for dates.
+    /// Whether the wall clock is reliable enough for calendar dates.
     wall_is_trusted: bool,
 }
 
@@ -99,8 +102,8 @@ impl Inner {
 }
 
 impl ClusterClock {
-    /// Continue from `recovered`, the latest time in the log, or from the wall clock if that is
-    /// later.
+    /// Creates a clock that starts at `recovered` (the latest time in the log) or at the wall
+    /// clock, whichever is later.
     pub fn new(wall: WallClock, recovered: Time) -> Self {
         let read = wall.now();
         let inner = Inner {
@@ -205,7 +208,7 @@ mod tests {
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
     const RIGHT: Time = Time(EARLIEST_VALID_TIME.0 + YEAR_MS);
 
-    /// A wall clock that a test sets.
+    /// Returns a wall clock that the test can set.
     fn settable(at: Time) -> (Arc<AtomicU64>, WallClock) {
         let hand = Arc::new(AtomicU64::new(at.0));
         let read = hand.clone();
@@ -254,7 +257,7 @@ mod tests {
         assert_eq!(clock.now(), RIGHT);
         hand.store(RIGHT.0 + YEAR_MS, Ordering::SeqCst);
         assert_eq!(clock.now(), RIGHT, "the second time is a jump like any other");
-        // A later time in the log does not end the wait for a clock that is not set.
+        // An unset clock is still adopted once it is set, even if the log contained a later time.
         let (hand, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall, RIGHT);
         clock.become_leader();

@@ -4,34 +4,35 @@ use bramble_core::model::{AgentId, AppId, Offer, Time};
 use bramble_core::scheduler::{Reason, Unplaced};
 use std::collections::BTreeMap;
 
-/// Filled by the loops; the API uses it as `Arc<dyn Findings>`.
+/// Implemented by the control loops. The API uses it as `Arc<dyn AppDiagnostics>`.
 pub trait AppDiagnostics: Send + Sync + 'static {
-    /// Why instances of an app were not placed; `None`: they were not refused recently.
+    /// Returns why an app's instances could not be placed, or `None` if no placement failed
+    /// recently.
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry>;
 
     /// Returns the error from reading an autoscaled app's custom metric.
     fn metric_error(&self, app_id: &AppId) -> Option<String>;
 }
 
-/// The refusals of one app since it began to wait.
+/// The offers that an app has declined since it became pending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueEntry {
-    /// Offers checked since the app began to wait, counted once for each instance and round.
+    /// Number of offers checked, counted once per instance and scheduling pass.
     pub processed_offers: u64,
-    /// How many of them were not used.
+    /// Number of checked offers that were not used.
     pub unused_offers: u64,
     pub last_unused_at: Option<Time>,
-    /// By [`Reason::as_str`]: offers declined for this reason, each counted at its first reason
-    /// only.
+    /// Number of declined offers by [`Reason::as_str`]. Each offer counts only towards its first
+    /// reason.
     pub declined: BTreeMap<&'static str, u64>,
-    /// The last round: the reasons against every agent's offer, in Marathon's order.
+    /// The reasons for declining each agent's offer in the last pass, in Marathon's order.
     pub last: Vec<(AgentId, Vec<Reason>)>,
-    /// The offers of the last round.
+    /// The offers of the last pass.
     pub last_offers: Vec<Offer>,
 }
 
 impl QueueEntry {
-    /// Record that an instance fits none of the `offers`.
+    /// Records that an instance fits none of the `offers`.
     pub fn refuse(&mut self, refused: &Unplaced, offers: &[Offer], now: Time) {
         let looked_at = offers.len() as u64;
         self.processed_offers += looked_at;
@@ -46,7 +47,8 @@ impl QueueEntry {
         self.last_offers = offers.to_vec();
     }
 
-    /// Offers of the last round that each reason declined, each counted at its first reason only.
+    /// Counts the offers declined in the last pass by reason. Each offer counts only towards its
+    /// first reason.
     pub fn last_declined(&self) -> BTreeMap<&'static str, u64> {
         first_reasons(&self.last)
     }

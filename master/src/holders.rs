@@ -1,7 +1,7 @@
-//! Tracks which agents have which images, from the reports in their sessions with the leader.
+//! Tracks which agents have which images, based on their reports to the leader.
 //!
-//! Like offers, this data is not replicated: it is dropped with a session and reported again in the
-//! next. A stale entry only makes an agent try a node that lacks the image.
+//! Like offers, this data is not replicated: it is dropped when a session ends and reported again
+//! in the next session. A stale entry only makes an agent try a node that lacks the image.
 
 use bramble_core::model::AgentId;
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage};
@@ -23,7 +23,7 @@ impl ImageLocations {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replace the list of an agent's images.
+    /// Replaces an agent's image list.
     pub fn put(&self, agent_id: &AgentId, mut images: Vec<HeldImage>) {
         images.truncate(HELD_IMAGES_MAX);
         self.held().insert(agent_id.clone(), images);
@@ -34,7 +34,7 @@ impl ImageLocations {
         self.held().remove(agent_id);
     }
 
-    /// The agents that have the image of this name with one of these digests.
+    /// Returns the agents that have an image with this name and one of these digests.
     pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
             image.reference == reference && image.digests.iter().any(|one| digests.contains(one))
@@ -46,8 +46,8 @@ impl ImageLocations {
             .collect()
     }
 
-    /// Agents that have an image, without the requesting one: those with the latest image first,
-    /// and among equals in a different order for each requesting agent.
+    /// Returns the other agents that have an image, newest image first. Ties are ordered
+    /// differently for each requesting agent.
     pub fn of(&self, reference: &str, digest: Option<&str>, asking: &AgentId) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
             image.reference == reference
@@ -62,7 +62,7 @@ impl ImageLocations {
                 latest.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
             })
             .collect();
-        // Begin after the requesting agent, so that not all agents use the same holder.
+        // Start after the requesting agent to spread the load across the holders.
         let turn = found.partition_point(|(_, agent_id)| *agent_id < asking);
         found.rotate_left(turn);
         found.sort_by_key(|(at, _)| Reverse(*at));

@@ -1,9 +1,9 @@
 //! The master: HTTP API, replicated log, control loops, and the dispatcher that communicates with
 //! agents.
 //!
-//! `api` and `control` read [`store::Store`] and call [`propose::Propose`]; neither depends on the
-//! other. Only `dispatcher` communicates with agents; only `consensus` calls
-//! `core::machine::apply`.
+//! `api` and `control` read [`store::Store`] and call [`propose::Propose`], and neither depends on
+//! the other. Only `dispatcher` communicates with agents, and only `consensus` calls
+//! `core::state_machine::apply`.
 
 pub mod acme;
 pub mod api;

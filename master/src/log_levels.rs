@@ -1,17 +1,17 @@
-//! The interface with which the API reads and changes the levels of the process's log.
+//! The interface through which the API reads and changes this process's log levels.
 //!
-//! Only the trait is here; the program that owns the log implements it.
+//! This module only defines the trait. The binary, which sets up logging, implements it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Name of the logger whose level applies to every logger without its own.
+/// Name of the root logger, whose level applies to all loggers without an explicit level.
 pub const ROOT_LOGGER: &str = "ROOT";
-/// Loggers that may have a level of their own.
+/// Maximum number of loggers with an explicit level.
 pub const LOGGERS_MAX: usize = 64;
 
-/// How much a logger writes, from everything to nothing.
+/// A log level, from most to least verbose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
     Trace,
@@ -32,7 +32,7 @@ impl LogLevel {
         LogLevel::Off,
     ];
 
-    /// Marathon's name for the level.
+    /// Returns Marathon's name for the level.
     pub fn as_str(self) -> &'static str {
         match self {
             LogLevel::Trace => "trace",
@@ -44,7 +44,7 @@ impl LogLevel {
         }
     }
 
-    /// Parse Marathon's name, in upper or lower case.
+    /// Parses Marathon's name for a level, ignoring case.
     pub fn parse(text: &str) -> Option<LogLevel> {
         Self::ALL.into_iter().find(|level| level.as_str().eq_ignore_ascii_case(text))
     }
@@ -61,18 +61,18 @@ pub enum LogLevelsError {
     Fixed,
 }
 
-/// The levels of the process's log.
+/// Reads and changes this process's log levels.
 pub trait LogLevels: Send + Sync {
-    /// Every logger with a level of its own, [`ROOT_LOGGER`] among them.
+    /// Returns every logger with an explicit level, including [`ROOT_LOGGER`].
     fn all(&self) -> BTreeMap<String, LogLevel>;
 
     /// Returns the most verbose level in this build. More verbose levels are compiled out.
     fn max_level(&self) -> LogLevel;
 
-    /// Change a logger's level, permanently or for `lasting`.
+    /// Sets a logger's level, either permanently or for the duration `lasting`.
     ///
     /// # Errors
-    /// [`LogLevelsError::Full`] if there are more than [`LOGGERS_MAX`].
+    /// [`LogLevelsError::Full`] if more than [`LOGGERS_MAX`] loggers would have an explicit level.
     fn set(
         &self,
         logger: &str,

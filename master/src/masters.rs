@@ -1,7 +1,8 @@
-//! Tells the API which masters can serve requests and how to connect to them, so that it does not
+//! Abstracts which masters can serve requests and how to connect to them, so that the API does not
 //! depend on consensus or the network.
 //!
-//! The trait has two implementations: [`PeerMasters`] on a master, and [`RemoteMasters`] on any other node.
+//! The trait has two implementations: [`PeerMasters`] on a master, and [`RemoteMasters`] on any
+//! other node.
 
 mod forwarded;
 mod peer_masters;
@@ -19,8 +20,8 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// Both directions of a connection between two nodes. If it is dropped before its end, the other
-/// side gets an error.
+/// A bidirectional connection between two nodes. If it is dropped before it is shut down, the peer
+/// gets an error.
 pub trait Pipe: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Pipe for T {}
@@ -37,12 +38,12 @@ pub enum LeaderRoute {
     /// No leader is known to this master.
     #[default]
     NoLeader,
-    /// This node is not a master; these nodes are, the best first.
+    /// This node is not a master. Lists the known masters in order of preference.
     Masters(Vec<NodeId>),
 }
 
 impl LeaderRoute {
-    /// Whether requests may go to `node`.
+    /// Returns whether requests may be routed to `node`.
     pub fn routes_to(&self, node: &NodeId) -> bool {
         match self {
             LeaderRoute::Remote(leader) => leader == node,
@@ -68,10 +69,10 @@ pub trait Masters: Send + Sync + 'static {
     /// Subscribes to changes of the leader.
     fn leader_route(&self) -> watch::Receiver<LeaderRoute>;
 
-    /// Connect to the API of a master.
+    /// Connects to a master's API.
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a>;
 
-    /// The number of packets received on the connection to a master's API; `None` if unknown.
+    /// Returns the number of packets received on the connection to a master's API, if known.
     fn packets(&self, _node: &NodeId) -> Option<u64> {
         None
     }
@@ -81,7 +82,7 @@ pub trait Masters: Send + Sync + 'static {
     fn unavailable_reason(&self) -> UnavailableReasonFuture<'_>;
 }
 
-/// A connection from another node, for the API.
+/// A connection on which another node forwards an API request.
 pub struct Relayed {
     /// The node that opened the connection; it was a member at that time.
     pub from: NodeId,

@@ -1,8 +1,8 @@
 //! Current offers: the leader's record of every agent's free resources.
 //!
-//! Nothing here is replicated. An offer describes an agent at one assignment generation. Tasks
-//! placed later are subtracted here until the agent's next offer includes them, so that an old
-//! offer cannot be used twice. `core::machine` checks again when it applies the assignment.
+//! Offers are not replicated. An offer describes an agent at one assignment generation. Tasks
+//! placed later are subtracted here until the agent's next offer includes them, so that the same
+//! resources are not used twice. `core::state_machine` checks again when it applies the assignment.
 
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
 use std::collections::BTreeMap;
@@ -23,7 +23,8 @@ pub struct Pending {
 struct AgentOffer {
     offer: Option<Offer>,
     pending: Vec<Pending>,
-    /// Offers below this generation come from before the session's first complete set.
+    /// Offers below this generation predate the session's first complete assignment set and are
+    /// ignored.
     floor: u64,
 }
 
@@ -49,7 +50,8 @@ impl Default for OfferBook {
 
 #[cfg(feature = "simulation")]
 impl OfferBook {
-    /// A book with an intentional bug: it uses an offer without subtracting later placements.
+    /// Creates an offer book with an injected bug: it does not subtract later placements from an
+    /// offer.
     pub fn trusting() -> Self {
         Self { trusting: true, ..Self::default() }
     }
@@ -60,7 +62,7 @@ impl OfferBook {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notifies whenever an offer was added or removed.
+    /// Subscribes to offers being added or removed.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -77,7 +79,8 @@ impl OfferBook {
         self.changed.send_modify(|n| *n += 1);
     }
 
-    /// Replace an agent's offer. An offer without a session, or from before it, is dropped.
+    /// Replaces an agent's offer. The offer is ignored if the agent has no session or the offer
+    /// predates it.
     pub fn put(&self, offer: Offer) {
         {
             let mut seats = self.agents();
@@ -91,7 +94,7 @@ impl OfferBook {
         self.changed.send_modify(|n| *n += 1);
     }
 
-    /// Record that a task was placed on an agent.
+    /// Records that a task was placed on an agent.
     pub fn spend(&self, agent_id: &AgentId, pending: Pending) {
         #[cfg(feature = "simulation")]
         if self.trusting {
@@ -105,7 +108,7 @@ impl OfferBook {
         }
     }
 
-    /// The offers that can be used now, in agent order.
+    /// Returns the current offers minus pending placements, ordered by agent id.
     pub fn current(&self) -> Vec<Offer> {
         self.agents().values().filter_map(AgentOffer::effective).collect()
     }

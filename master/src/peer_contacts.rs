@@ -1,4 +1,4 @@
-//! The last responses from other masters, for the control loops and the list of masters.
+//! Exposes the last contact with other masters to the control loops and the roster.
 
 use bramble_core::model::NodeId;
 use tokio::time::Instant;

@@ -4,19 +4,20 @@ use std::future::Future;
 use std::pin::Pin;
 use thiserror::Error;
 
-/// Resolves to whether this master leads.
+/// Resolves to whether this master is the leader.
 pub type ProofFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
 /// Confirms leadership with a quorum, because the local view may be stale.
 pub trait LeadershipProof: Send + Sync {
-    /// Prove that this master was the leader at some moment after the call, and that its store
-    /// holds everything that was committed until then. `false` if that is not possible.
+    /// Confirms that this master was the leader at some point after the call, and that its store
+    /// contains everything committed up to that point. Resolves to `false` if that cannot be
+    /// confirmed.
     fn prove(&self) -> ProofFuture<'_>;
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ReadError {
-    /// Too few masters confirmed that they still follow this one.
+    /// Too few masters confirmed this master's leadership.
     #[error("this master cannot reach a quorum to confirm that it is still the leader")]
     NoQuorum,
     #[error("this master is not the leader")]

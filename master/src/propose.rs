@@ -16,13 +16,13 @@ pub struct Committed {
 
 #[derive(Debug, Error)]
 pub enum ProposeError {
-    /// The state machine refused it; nothing changed.
+    /// The state machine rejected the command, and nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// This master does not lead now.
+    /// This master is not the leader.
     #[error("this master is not the leader")]
     NotLeader,
-    /// The command is larger than one message to followers may be.
+    /// The command exceeds the size limit for messages to followers.
     #[error(
         "the change is {} MB, which exceeds the limit of {} MB. Split it into requests with \
          fewer apps",
@@ -30,8 +30,8 @@ pub enum ProposeError {
         limit / 1_000_000
     )]
     TooLarge { bytes: usize, limit: usize },
-    /// The log could not store the command (disk full or read-only, for example). The command may
-    /// or may not be committed later; the message is a text for users.
+    /// The log could not store the command, for example because the disk is full or read-only. The
+    /// command may or may not be committed later. The message is user-facing.
     #[error("failed to commit the change: {0}")]
     Unavailable(String),
 }
@@ -39,7 +39,8 @@ pub enum ProposeError {
 pub type ProposeFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Committed, ProposeError>> + Send + 'a>>;
 
-/// Implemented by the module `consensus`; loops and API use it as `Arc<dyn Propose>`.
+/// Implemented by the `consensus` module. The control loops and the API use it as `Arc<dyn
+/// Propose>`.
 pub trait Propose: Send + Sync + 'static {
     /// Commits `command` with the leader's timestamp, applies it, and returns the resulting events.
     fn propose(&self, command: Command) -> ProposeFuture<'_> {

@@ -1,5 +1,5 @@
-//! The trait with which the master's loops read and change Raft's membership. Implemented by the
-//! module `consensus`.
+//! The trait through which the control loops read and change the Raft membership. Implemented by
+//! the `consensus` module.
 
 use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::model::NodeId;
@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use thiserror::Error;
 
-/// A member as the leader's raft reports it.
+/// A Raft member as reported by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: NodeId,
@@ -36,30 +36,31 @@ pub type TransferFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
 /// Reads and changes the Raft membership.
 pub trait Membership: Send + Sync + 'static {
-    /// Every member, by id; empty if this master does not lead.
+    /// Returns all members ordered by id, or an empty list if this master is not the leader.
     fn members(&self) -> Vec<Member>;
 
-    /// Every member that this master knows, even if it does not lead; only the leader knows their
+    /// Returns all members known to this master, even on a follower. Only the leader knows their
     /// `lag`.
     fn known(&self) -> Vec<Member>;
 
-    /// The masters that last responded that they have lost their logs.
+    /// Returns the masters whose last response reported a lost log.
     fn lost_logs(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
 
-    /// Why this master's own log was set aside, until it has been readmitted.
+    /// Returns why this master's log was set aside as damaged, or `None` once the master has been
+    /// readmitted.
     fn log_damage(&self) -> Option<String> {
         None
     }
 
-    /// Make one change and wait until it is in effect.
+    /// Applies a membership change and waits until it takes effect.
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_>;
 
     /// Transfers leadership to another voter, waiting at most `most`. This master does not campaign
     /// again until [`Membership::resume_campaigning`] is called.
     fn transfer_leadership(&self, most: Duration) -> TransferFuture<'_>;
 
-    /// Allow this master to be a candidate again.
+    /// Allows this master to campaign in elections again.
     fn resume_campaigning(&self);
 }

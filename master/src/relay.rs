@@ -26,19 +26,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The settings of a relay. Its listeners are already bound, so that a taken port is reported
-/// before anything else happens.
+/// Configuration of a relay. The listeners are already bound, so that a port conflict is reported
+/// before anything else starts.
 pub struct RelayConfig<'a> {
     pub api: ApiConfig,
     pub listeners: Listeners,
     pub key: &'a NodeKey,
     pub masters: Arc<dyn Masters>,
-    /// The links with which this node reaches its own agent.
+    /// The links through which this node reaches its local agent.
     pub links: Arc<Links>,
-    /// The state that this node knows by itself.
+    /// The node's local view of its own tasks.
     pub own: LocalStateSource,
     pub levels: Arc<dyn LogLevels>,
-    /// The reason why the cluster refuses this node.
+    /// Set if the cluster has rejected this node.
     pub verdict: watch::Receiver<Option<Dismissal>>,
     pub tls: TlsSource,
 }
@@ -97,7 +97,7 @@ impl Relay {
     }
 }
 
-/// Replaces the modules of a master on a node without one.
+/// A stub for the master's modules on a node that is not a master.
 struct NoMaster;
 
 impl Propose for NoMaster {
@@ -112,7 +112,7 @@ impl ReadGate for NoMaster {
     }
 }
 
-/// The agent on the same node: the only one that can be reached without a master.
+/// The local agent, which is the only agent reachable without a master.
 struct OwnAgent {
     node: NodeId,
     links: Arc<Links>,

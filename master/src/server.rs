@@ -1,5 +1,5 @@
-//! Connects the master's modules: starts them in order, runs the leader's loops, and stops
-//! everything again.
+//! Wires up the master's modules: starts them in order, runs the leader's loops, and shuts
+//! everything down.
 
 use crate::acme::{Acme, AcmeServer};
 use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
@@ -66,8 +66,8 @@ pub enum MasterError {
     OtherCluster { data_dir: PathBuf, keys: String, log: String },
 }
 
-/// The settings of a master. Listeners and endpoint are already bound, so that a taken port is
-/// reported before anything is written.
+/// Configuration of a master. The listeners and the endpoint are already bound, so that a port
+/// conflict is reported before anything is written.
 pub struct MasterConfig {
     pub data_dir: PathBuf,
     pub name: String,
@@ -81,7 +81,7 @@ pub struct MasterConfig {
     pub own: Option<LocalStateSource>,
     /// How long an agent may be without a session before its tasks count as unreachable.
     pub agent_timeout: Duration,
-    /// Whether this master, while it leads, moves tasks onto agents that arrived recently.
+    /// Whether this master, as the leader, rebalances tasks onto recently joined agents.
     pub rebalance: bool,
     /// How long a voter may be unreachable before another master replaces it.
     pub voter_grace: Duration,
@@ -330,8 +330,8 @@ impl Master {
         true
     }
 
-    /// Whether a link belongs to another master. The state decides, not only the certificate, which
-    /// anyone with the key of an earlier CA could have issued.
+    /// Returns whether a link belongs to another master. The certificate alone is not enough,
+    /// because anyone with an earlier CA key could have issued it, so the state must agree.
     pub fn is_master(&self, link: &Link) -> bool {
         let Some(peer) = &link.peer else { return false };
         let role = |state: &State| state.nodes.get(&peer.node_id).map(|node| node.role);
@@ -370,7 +370,7 @@ impl Master {
         }
     }
 
-    /// The join token, once this master has it.
+    /// Returns the join token, if this master has it yet.
     pub fn token(&self) -> Option<JoinToken> {
         self.authority.token().ok()
     }
@@ -380,7 +380,7 @@ impl Master {
         &self.provisional
     }
 
-    /// Whether a node belongs to the cluster, according to this master's state.
+    /// Returns whether a node is a cluster member, according to this master's state.
     pub fn knows(&self, node_id: &NodeId) -> bool {
         self.peer_server.store.read(|state| state.nodes.contains_key(node_id))
     }
@@ -410,7 +410,7 @@ impl Master {
     }
 }
 
-/// Nodes that are connected to this master, as agents or as masters.
+/// Returns a function that lists the agents and masters connected to this master.
 fn connected(dispatcher: Arc<Dispatcher>, peers: Arc<Peers>) -> Connected {
     Arc::new(move || {
         let agents = dispatcher.connected().into_iter().map(|id| NodeId::new(id.as_str()));
@@ -460,7 +460,8 @@ async fn bootstrap_cluster(
     raised.map(|_| ()).map_err(MasterError::Bootstrap)
 }
 
-/// Greet the other masters, and keep a copy of the data key.
+/// Greets the other masters, keeps this master's copy of the data key current, and records the
+/// leader in the directory.
 async fn run_peer_tasks(
     peers: Arc<Peers>,
     endpoint: Arc<Endpoint>,
@@ -469,7 +470,8 @@ async fn run_peer_tasks(
 ) {
     let leadership = own.consensus.leadership();
     let consensus = own.consensus.as_ref();
-    // This node's agent would need seconds to notice that the previous leader has lost power.
+    // Notify the local agent of a new leader. It would take seconds to detect that the previous
+    // leader has lost power.
     let mut elections = leadership.clone();
     let announce = stop.run_until_cancelled(async {
         while elections.changed().await.is_ok() {
@@ -483,7 +485,7 @@ async fn run_peer_tasks(
     );
 }
 
-/// The loops that a master runs while it leads.
+/// The loops that a master runs while it is the leader.
 struct LeaderLoops {
     consensus: Arc<Consensus>,
     control: Control,
@@ -493,12 +495,12 @@ struct LeaderLoops {
     webhook: Webhook,
     agent_timeout: Duration,
     hub: Arc<Hub>,
-    /// `host:port` of its API, for the event that announces the leader.
+    /// The `host:port` of this master's API, for the event that announces the leader.
     address: String,
 }
 
 impl LeaderLoops {
-    /// Run the leader's loops while this master leads.
+    /// Runs the loops whenever this master is the leader.
     async fn run(self, stop: CancellationToken) {
         let mut leadership = self.consensus.leadership();
         loop {
@@ -514,7 +516,7 @@ impl LeaderLoops {
             events::announce_leader(&self.hub, &self.control.store, &self.address);
             tokio::select! {
                 () = stop.cancelled() => {}
-                // A later term means that this master did not lead for a moment.
+                // A new term means that this master briefly lost leadership.
                 _ = leadership.wait_for(|seen| !seen.is_leader || seen.term != own) => {}
             }
             term.cancel();

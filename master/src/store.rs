@@ -1,4 +1,4 @@
-//! Read access to the replicated state, notifications of its changes, and the cluster's time.
+//! Read access to the replicated state, change notifications and cluster time.
 
 use crate::clock::{ClusterClock, WallClock};
 use bramble_core::event::Event;
@@ -6,11 +6,11 @@ use bramble_core::model::{State, Time};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{broadcast, watch};
 
-/// Largest number of events that wait for a slow subscriber; with more, the subscriber is told that
-/// it missed some.
+/// Maximum number of changes buffered for a slow subscriber. A subscriber that falls further behind
+/// gets a lag error.
 const EVENTS_BUFFERED_MAX: usize = 1024;
 
-/// One change: its log index and its events.
+/// An applied change with its log index and events.
 #[derive(Clone, Debug)]
 pub struct Published {
     pub index: u64,
@@ -19,7 +19,7 @@ pub struct Published {
     pub events: Vec<Event>,
 }
 
-/// All modules read it; only `consensus` writes it.
+/// The replicated state. All modules read it, but only `consensus` writes it.
 pub struct Store {
     state: RwLock<State>,
     clock: Arc<ClusterClock>,
@@ -28,12 +28,12 @@ pub struct Store {
 }
 
 impl Store {
-    /// Start from a recovered (or empty) state.
+    /// Creates a store from a recovered or empty state.
     pub fn new(state: State) -> Self {
         Self::with_wall_clock(state, WallClock::default())
     }
 
-    /// As [`Store::new`], with a given wall clock.
+    /// Like [`Store::new`], but with a custom wall clock.
     pub fn with_wall_clock(state: State, wall: WallClock) -> Self {
         let index = watch::Sender::new(state.applied_index);
         Self {
@@ -44,7 +44,7 @@ impl Store {
         }
     }
 
-    /// Read the state. `look` must be short: it blocks writes.
+    /// Reads the state. `look` blocks writes, so it must return quickly.
     pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
         look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -60,28 +60,29 @@ impl Store {
         self.clock.date()
     }
 
-    /// The clock behind [`Store::now`].
+    /// Returns the clock behind [`Store::now`].
     pub fn clock(&self) -> &Arc<ClusterClock> {
         &self.clock
     }
 
-    /// Notifies of every change; the value is the last applied index.
+    /// Subscribes to state changes. The value is the last applied index.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    /// Every change from now on, in order.
+    /// Subscribes to the events of all future changes, in order.
     pub fn events(&self) -> broadcast::Receiver<Published> {
         self.events.subscribe()
     }
 
-    /// Change the state and notify the subscribers. Only for the module `consensus`; on a node
-    /// without a master, for the code that sets its own tasks.
+    /// Modifies the state and notifies subscribers. Only `consensus` may call this or, on a node
+    /// without a master, the code that records the local tasks.
     pub fn write<R>(&self, change: impl FnOnce(&mut State) -> (R, Vec<Event>)) -> R {
         let (result, index, at, events) = {
             let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
             let (result, events) = change(&mut state);
-            // Done under the lock: a reader of this state must never get an earlier time.
+            // Advance the clock under the lock, so that readers of this state never see an earlier
+            // time.
             self.clock.observe(state.now);
             (result, state.applied_index, state.now, events)
         };

@@ -1,4 +1,4 @@
-//! Streams to agents, for the API (logs, exec, images), without a dependency on the dispatcher.
+//! Lets the API open log, exec and image streams to agents without depending on the dispatcher.
 
 use bramble_core::model::{AgentId, NodeId};
 use bramble_net::{Alpn, Links, read_frame, write_frame};
@@ -9,7 +9,7 @@ use std::future::Future;
 use std::pin::Pin;
 use thiserror::Error;
 
-/// Both directions of a stream whose request was answered with `StreamReply::Ready`.
+/// A bidirectional stream whose request the agent accepted with `StreamReply::Ready`.
 pub struct AgentStream {
     pub send: quinn::SendStream,
     pub receive: quinn::RecvStream,
@@ -26,7 +26,7 @@ pub enum StreamError {
 }
 
 impl AgentStream {
-    /// Send a request on a new stream. `framed` is the request in the form that the other side
+    /// Sends a request on a new stream. `framed` is the request in the format that the peer
     /// expects.
     pub(crate) async fn request(
         (mut send, mut receive): (quinn::SendStream, quinn::RecvStream),
@@ -75,13 +75,14 @@ pub type StreamFuture<'a> =
 
 /// Implemented by the dispatcher; the API uses it as `Arc<dyn OpenStream>`.
 pub trait OpenStream: Send + Sync + 'static {
-    /// Ask `agent` for a stream; returns once the agent is ready.
+    /// Opens a stream to `agent` and waits until the agent is ready.
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_>;
 
-    /// Agents with an open session, in id order.
+    /// Returns the agents with an open session, ordered by id.
     fn connected(&self) -> Vec<AgentId>;
 
-    /// Images in use that no second agent could fetch, each with the last error.
+    /// Returns the images in use that could not be copied to a second agent, each with its last
+    /// error.
     fn single_copy_images(&self) -> Vec<(String, String)> {
         Vec::new()
     }

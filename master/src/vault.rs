@@ -49,7 +49,7 @@ pub struct Vault {
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
     cached: Mutex<Option<DecryptedKey>>,
-    /// Locked while the data key is made, so that two requests do not make two keys.
+    /// Held while the data key is created, so that concurrent requests do not create two keys.
     making: tokio::sync::Mutex<()>,
 }
 
@@ -69,10 +69,10 @@ pub struct NewDataKey {
 }
 
 impl NewDataKey {
-    /// Seal one of the cluster's own secrets with this key.
+    /// Encrypts one of the cluster's internal secrets with this key.
     ///
     /// # Errors
-    /// The system provides no randomness.
+    /// The system's random number generator failed.
     pub fn seal(&self, what: &str, value: &Secret) -> Result<Sealed, VaultError> {
         let context = own_context(&self.id, what);
         self.key.seal(&context, value.expose()).map_err(VaultError::Seal)
@@ -91,13 +91,13 @@ impl Vault {
         }
     }
 
-    /// Seal a value under its name and commit it.
+    /// Encrypts a value, bound to its name, and commits it.
     ///
     /// # Errors
-    /// There is no data key for this master, or the log refuses.
+    /// This master has no copy of the data key, or the proposal fails.
     pub async fn put(&self, name: &str, value: &Secret) -> Result<(), VaultError> {
         match self.put_once(name, value).await {
-            // The data key was replaced meanwhile.
+            // The data key was rotated concurrently, so retry with the new key.
             Err(VaultError::Propose(ProposeError::Rejected(Rejection::OtherDataKey))) => {
                 self.put_once(name, value).await
             }
@@ -116,10 +116,11 @@ impl Vault {
         Ok(())
     }
 
-    /// Seal one of the cluster's own secrets; returns also the id of the data key.
+    /// Encrypts one of the cluster's internal secrets. Returns the id of the data key and the
+    /// ciphertext.
     ///
     /// # Errors
-    /// As [`Vault::put`].
+    /// Same as [`Vault::put`].
     pub async fn seal(&self, what: &str, value: &Secret) -> Result<(String, Sealed), VaultError> {
         let data_key = self.data_key().await?;
         let context = own_context(&data_key.id, what);
@@ -127,18 +128,18 @@ impl Vault {
         Ok((data_key.id, sealed))
     }
 
-    /// Decrypt the result of [`Vault::seal`] for `what`.
+    /// Decrypts the output of [`Vault::seal`] for the same `what`.
     ///
     /// # Errors
-    /// As [`Vault::open`].
+    /// Same as [`Vault::open`].
     pub fn unseal(&self, what: &str, sealed: &Sealed) -> Result<Secret, VaultError> {
         let data_key = self.current()?.ok_or(VaultError::NoCopy)?;
         let context = own_context(&data_key.id, what);
         data_key.key.open(&context, sealed).map_err(VaultError::Secret)
     }
 
-    /// The unencrypted data key with its id, for another master or a backup; `None` if there is
-    /// none yet.
+    /// Returns the plaintext data key with its id, for another master or a backup. Returns `None`
+    /// if there is no data key yet.
     ///
     /// # Errors
     /// This master has no copy of the key.
@@ -146,26 +147,27 @@ impl Vault {
         Ok(self.current()?.map(|known| (known.id, known.bytes)))
     }
 
-    /// Seal a data key that another master shared, as this master's own copy.
+    /// Encrypts a data key received from another master to create this master's own copy.
     ///
     /// # Errors
-    /// The system provides no randomness.
+    /// The system's random number generator failed.
     pub fn copy(&self, id: &str, bytes: &Secret) -> Result<Sealed, VaultError> {
         let context = copy_context(id, &self.node_id);
         self.copies.seal(&context, bytes.expose()).map_err(VaultError::Make)
     }
 
-    /// Generates a data key to replace the current one.
+    /// Generates a data key to replace the current key.
     ///
     /// # Errors
-    /// The system provides no randomness.
+    /// The system's random number generator failed.
     pub fn generate_key(&self) -> Result<NewDataKey, VaultError> {
         let bytes = SealingKey::generate().map_err(VaultError::Make)?;
         let key = SealingKey::new(&bytes).map_err(VaultError::Make)?;
         Ok(NewDataKey { id: Uuid::new_v4().to_string(), bytes, key })
     }
 
-    /// Every secret, sealed with another data key, with the version from which it was read.
+    /// Re-encrypts every secret with a new data key. Each result includes the version of the secret
+    /// that was read.
     ///
     /// # Errors
     /// A secret cannot be decrypted.
@@ -184,12 +186,12 @@ impl Vault {
         Ok(resealed)
     }
 
-    /// Whether the cluster has a data key of which this master has no copy.
+    /// Returns whether the cluster has a data key that this master has no copy of.
     pub fn lacks_copy(&self) -> bool {
         self.store.read(|state| !state.holds_data_key(&self.node_id))
     }
 
-    /// Decrypt a secret; `None` if there is none with this name.
+    /// Decrypts a secret. Returns `None` if no secret has this name.
     ///
     /// # Errors
     /// This master cannot decrypt the data key, or the stored value is damaged.
@@ -201,7 +203,7 @@ impl Vault {
         opened.key.open(&context, &record.value).map(Some).map_err(VaultError::Secret)
     }
 
-    /// The cluster's data key, which is made now if there is none.
+    /// Returns the cluster's data key, creating it if necessary.
     async fn data_key(&self) -> Result<DecryptedKey, VaultError> {
         let _one_at_a_time = self.making.lock().await;
         if let Some(known) = self.current()? {
@@ -212,7 +214,7 @@ impl Vault {
         let copy = self.copy(&id, &bytes)?;
         let command = Command::KeepDataKey { id, node_id: self.node_id.clone(), copy };
         match self.propose.propose(command).await {
-            // An earlier leader was faster: the cluster uses its key.
+            // If a previous leader committed a key first, the cluster uses that key.
             Ok(_) | Err(ProposeError::Rejected(Rejection::OtherDataKey)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -242,10 +244,10 @@ impl Vault {
     }
 }
 
-/// Seal the data key `id` for the master with this node key.
+/// Encrypts the data key `id` for the master with this node key.
 ///
 /// # Errors
-/// The system provides no randomness.
+/// The system's random number generator failed.
 pub fn copy_for(key: &NodeKey, id: &str, data_key: &Secret) -> Result<Sealed, SealError> {
     key.sealing_key(COPY_PURPOSE).seal(&copy_context(id, &key.node_id()), data_key.expose())
 }

@@ -18,11 +18,11 @@ use tokio_util::sync::CancellationToken;
 /// alert.
 const ALERT_DELAY: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Longest time for one request.
+/// Timeout for a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before a request that failed is repeated.
+/// Delay before a failed request is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Longest text of one request, in UTF-16 code units: Discord rejects a longer one.
+/// Maximum text length per request in UTF-16 code units. Discord rejects longer messages.
 const TEXT_UNITS_MAX: usize = 2000;
 
 /// Delivers alerts. Runs only on the leader.
@@ -48,7 +48,8 @@ struct WebhookPayload<'a> {
 type TrackedAlerts = BTreeMap<Alert, (Instant, bool)>;
 
 impl Webhook {
-    /// Delivers each alert once, until `stop`. A new leader delivers the active alerts again.
+    /// Delivers each alert once, until `stop` is cancelled. A new leader delivers the active alerts
+    /// again.
     pub async fn run(self, stop: CancellationToken) {
         let Some(url) = &self.url else { return };
         let client = match http_client(Trust::System).timeout(REQUEST_TIMEOUT).build() {

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Longest time for one request.
+/// Timeout for a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]

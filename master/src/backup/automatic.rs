@@ -1,4 +1,5 @@
-//! Automatic backups on a master's own disk, from which an operator restores a damaged log.
+//! Automatic backups on a master's local disk, which an operator can restore if the Raft log is
+//! damaged.
 //!
 //! They are encrypted with a key derived from the node key, so other nodes cannot use them.
 
@@ -25,7 +26,8 @@ const BACKUPS_RETAINED: usize = 3;
 /// A backup is written once the state has not changed for `QUIET`, or after `DELAY_MAX`.
 const QUIET: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(60);
-/// Limits the wear of an SD card: after a burst of backups, one is written for each interval.
+/// Rate limit that reduces SD card wear: after `BURST` backups, at most one is written per
+/// `INTERVAL`.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 
@@ -40,21 +42,22 @@ impl AutomaticBackups {
         Self { directory: data_dir.join(DIRECTORY), key: key.sealing_key(KEY_PURPOSE) }
     }
 
-    /// The newest backup that is intact.
+    /// Returns the newest intact backup.
     pub fn newest(&self) -> Option<Backup> {
         self.files().iter().rev().find_map(|path| self.read(path).ok())
     }
 
-    /// Writes a backup after changes of the state, and a last one at `stop`.
+    /// Writes a backup after the state changes, and a final backup when `stop` is cancelled.
     pub async fn run(self, backups: Arc<Backups>, store: Arc<Store>, stop: CancellationToken) {
         let this = Arc::new(self);
         let mut changes = store.watch();
         let mut saved = this.files().last().and_then(|path| index_of(path)).unwrap_or(0);
-        // The time at which the whole burst is available again.
+        // The time at which the burst allowance is fully replenished.
         let mut refilled = Instant::now();
         while !stop.is_cancelled() {
             let due = async {
-                // Fails only without the store, which this task holds.
+                // This can only fail if the store is dropped, and this task holds a reference to
+                // it.
                 let _ = changes.wait_for(|index| *index > saved).await.map(drop);
                 let earliest = refilled.checked_sub(INTERVAL * BURST);
                 sleep_until(earliest.unwrap_or_else(Instant::now)).await;
@@ -66,7 +69,7 @@ impl AutomaticBackups {
             if index <= saved {
                 continue;
             }
-            // A failed attempt is repeated after the next change.
+            // A failed backup is retried after the next change.
             saved = index;
             refilled = refilled.max(Instant::now()) + INTERVAL;
             let (this, backups) = (this.clone(), backups.clone());
@@ -78,7 +81,8 @@ impl AutomaticBackups {
         }
     }
 
-    /// Older backups are removed only after the new one has been read back.
+    /// Writes a backup. Older backups are removed only after the new file has been read back and
+    /// verified.
     fn write(&self, index: u64, backup: &[u8]) -> Result<(), BackupError> {
         let path = self.directory.join(format!("{index:020}.{EXTENSION}"));
         let Sealed(sealed) = self.key.seal(&[], backup).map_err(BackupError::Seal)?;
@@ -98,7 +102,7 @@ impl AutomaticBackups {
         Ok(backup)
     }
 
-    /// Oldest first.
+    /// Returns the backup files, oldest first.
     fn files(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         let mut files: Vec<_> =
@@ -116,7 +120,7 @@ fn index_of(path: &Path) -> Option<u64> {
         .ok()
 }
 
-/// Bypasses the page cache, which would hide what a failing disk has stored.
+/// Reads a file past the page cache, which would hide corruption on a failing disk.
 fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     let (mut file, mut bytes) = (File::open(path)?, Vec::new());
     let _only_a_hint =

@@ -13,11 +13,12 @@ use std::num::NonZeroU32;
 pub(super) const FORMAT: u32 = 1;
 /// Identifies a file as a backup.
 const MAGIC: &str = "bramble backup";
-/// Largest file that is read.
+/// Maximum size of a backup file in bytes.
 pub const BACKUP_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Rounds of PBKDF2: each guess at the passphrase takes a small board a few seconds.
+/// Number of PBKDF2 rounds. Each passphrase guess takes a few seconds on a small board.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
-/// Largest number of rounds in a file: a forged file must not keep a reader busy for ever.
+/// Maximum number of rounds accepted in a file, so that a forged file cannot stall the reader
+/// indefinitely.
 const ROUNDS_MAX: u32 = 20_000_000;
 
 /// Backup metadata that is readable without the passphrase.
@@ -42,7 +43,7 @@ struct File {
     body: Vec<u8>,
 }
 
-/// How the key is derived from the passphrase.
+/// Parameters for deriving the key from the passphrase.
 #[derive(Serialize, Deserialize)]
 struct KdfParams {
     #[serde(with = "octets")]
@@ -126,10 +127,10 @@ fn seal_in_rounds(
     File::new(file.header, Some(KdfParams { salt, rounds: rounds.get() }), body).encode()
 }
 
-/// Whether a file needs a passphrase to be opened.
+/// Returns a file's header and whether the file requires a passphrase.
 ///
 /// # Errors
-/// The file is not a backup, is damaged, or has a later version.
+/// The file is not a backup, is damaged, or has a newer format.
 pub fn is_sealed(file: &[u8]) -> Result<(Header, bool), BackupError> {
     File::read(file).map(|file| (file.header, file.sealing.is_some()))
 }
@@ -228,7 +229,7 @@ mod tests {
         ));
     }
 
-    /// A backup written by this version must open in every later one.
+    /// Backups written by this version must remain readable by all later versions.
     #[test]
     fn the_file_is_golden() {
         let golden = include_bytes!("fixtures/backup-v1.cbor");

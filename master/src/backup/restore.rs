@@ -1,5 +1,6 @@
-//! Makes a node the only master of the cluster in a backup. An empty data directory gets a new
-//! identity; a master whose log is lost keeps its identity, and with it its tasks and volumes.
+//! Restores a cluster from a backup, with this node as its only master. An empty data directory
+//! gets a new identity. A master that has lost its log keeps its identity, and therefore its tasks
+//! and volumes.
 
 use super::{Backup, BackupError};
 use crate::consensus::{ConsensusConfig, StateSnapshot, restore_snapshot};
@@ -17,10 +18,10 @@ pub struct Restored {
     /// This node, the only master.
     pub node: NodeId,
     pub name: String,
-    /// Masters of the old cluster, with their names: none of them may ever run again with its old
+    /// Ids and names of the old cluster's other masters. They must never run again with their old
     /// data.
     pub removed: Vec<(NodeId, String)>,
-    /// Names of agents that may return with their data.
+    /// Names of the agents that can rejoin with their existing data.
     pub agents: Vec<String>,
     pub apps: usize,
     pub secrets: usize,
@@ -87,7 +88,8 @@ pub async fn restore(
     })
 }
 
-/// Make the node a member that can decrypt secrets.
+/// Adds the node to the cluster and gives it a copy of the data key, so that it can decrypt
+/// secrets.
 fn enter(state: &mut State, node: Node, copy: Option<Sealed>) {
     if let (Some(data_key), Some(copy)) = (&mut state.data_key, copy) {
         data_key.copies = BTreeMap::from([(node.id.clone(), copy)]);
@@ -151,7 +153,7 @@ mod tests {
             self.consensus.propose(Command::Found { cluster, founder }).await.expect("commits");
         }
 
-        /// Wait until the state contains the authority.
+        /// Waits until the cluster CA is stored in the state.
         async fn provide(&self) {
             let mut changes = self.store.watch();
             let there =

@@ -12,7 +12,7 @@ const INITIAL_LIMIT: usize = 64;
 /// The limit doubles if a full batch completes within the timeout divided by this number.
 const FAST_RESPONSE_DIVISOR: u32 = 4;
 
-/// The largest number of entries for one follower.
+/// The maximum batch size for one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchLimit {
     max: usize,

@@ -10,7 +10,7 @@ pub(super) use in_place::SnapshotFile;
 
 use tokio::task::JoinError;
 
-/// Run `work` on a thread that may block.
+/// Runs `work` on the blocking thread pool.
 ///
 /// # Errors
 /// `work` panicked.
@@ -32,7 +32,7 @@ mod in_place {
     use std::task::{Context, Poll};
     use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
-    /// tokio's file, or one that is read and written on the calling thread.
+    /// A tokio file or, in a simulation, a file that is read and written on the calling thread.
     pub enum SnapshotFile {
         Real(tokio::fs::File),
         InPlace { file: std::fs::File, at: u64 },

@@ -1,10 +1,14 @@
-//! An ordered, atomic, durable map of small values; the only module that uses sled.
+//! An ordered, atomic, durable map of small values. This is the only module in this crate that uses
+//! sled.
 //!
-//! Two properties of sled 0.34 determine the design. Its `flush` ends in `sync_file_range`, which
-//! survives the process but not a power cut, so each flush is followed by `fdatasync` on a second
-//! descriptor. And a page over a quarter of a segment (128 KiB) leaves the log for a file of its
-//! own that is never synced. A leaf holds up to 17 values before it splits, so it is the leaf, not
-//! the value, that has to stay below: hence [`VALUE_BYTES_MAX`].
+//! Two properties of sled 0.34 determine the design:
+//!
+//! - Its `flush` only calls `sync_file_range`, which protects against a process crash but not
+//!   against power loss. Each flush is therefore followed by `fdatasync` on a second file
+//!   descriptor.
+//! - A page larger than a quarter of a segment (128 KiB) is stored outside the log, in a separate
+//!   file that is never synced. A leaf holds up to 17 values before it splits, and the whole leaf
+//!   must stay below that size, hence [`VALUE_BYTES_MAX`].
 
 use super::watermark::Watermark;
 use bramble_host::{Reserve, WatermarkFile, is_read_failure, prepare_store};
@@ -15,10 +19,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-/// Largest value in bytes: 17 of them with their keys are 75 KB, far from sled's 128 KiB.
+/// Maximum value size in bytes. 17 values with their keys take 75 KB, well below sled's 128 KiB
+/// threshold.
 pub(super) const VALUE_BYTES_MAX: usize = 4 * 1024;
-/// Pages sled keeps in memory, in bytes. Log entries are read again only right after they were
-/// written, or at the next start.
+/// Size of sled's page cache in bytes. It can be small because log entries are only read right
+/// after they are written, or at startup.
 const CACHE_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug, Error)]
@@ -45,8 +50,9 @@ pub enum DiskError {
     Sync(#[source] io::Error),
     #[error("a value of {bytes} bytes exceeds the limit of {VALUE_BYTES_MAX}")]
     ValueTooLarge { bytes: usize },
-    /// After one failure everything fails until a restart: after a failed fsync the content of the
-    /// disk is unknown, and a later success would say nothing about the lost pages.
+    /// After a failure, every operation fails until a restart. A failed fsync leaves the disk
+    /// contents unknown, and a later successful fsync would not prove that the earlier pages were
+    /// written.
     #[error("the store is unavailable after an earlier failure")]
     FailedEarlier(#[source] Arc<DiskError>),
     #[error("the store was closed before it synced")]
@@ -54,7 +60,7 @@ pub enum DiskError {
 }
 
 impl DiskError {
-    /// Whether the store's files are damaged.
+    /// Returns whether the error indicates that the store's files are damaged.
     pub fn is_damage(&self) -> bool {
         match self {
             DiskError::Open { source, .. } | DiskError::Read(source) => match source {
@@ -65,7 +71,7 @@ impl DiskError {
         }
     }
 
-    /// Convert to the io error that openraft's callbacks need.
+    /// Converts to the `io::Error` that openraft's callbacks require.
     pub fn into_io(self: Arc<Self>) -> io::Error {
         io::Error::other(SharedDiskError(self))
     }
@@ -76,10 +82,10 @@ impl DiskError {
 #[error(transparent)]
 struct SharedDiskError(Arc<DiskError>);
 
-/// Changes that are applied together or not at all, even after a crash.
+/// A batch of changes that is applied atomically, even across a crash.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Keys with their new values, in order; `None` removes one.
+    /// Keys and their new values, in order. `None` removes the key.
     pub changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     too_large: Option<usize>,
 }
@@ -117,11 +123,11 @@ struct SyncQueue {
     syncing: bool,
 }
 
-/// The storage of the map.
+/// The storage backend of the map.
 enum DiskBackend {
     Sled {
         db: sled::Db,
-        /// Second descriptor of sled's file.
+        /// A second descriptor for sled's file, used for `fdatasync`.
         file: File,
         reserve: Option<Reserve>,
     },
@@ -133,9 +139,9 @@ pub(super) struct Disk {
     medium: DiskBackend,
     waiting: Mutex<SyncQueue>,
     failed: OnceLock<Arc<DiskError>>,
-    /// Describes everything that was written, synced or not.
+    /// The watermark of all writes, including those that are not synced yet.
     watermark: Mutex<Watermark>,
-    /// The watermark file, and the last record in it.
+    /// The watermark file and the last watermark written to it.
     recorded: Mutex<Option<(WatermarkFile, Watermark)>>,
     #[cfg(test)]
     pub fail_syncs: std::sync::atomic::AtomicBool,
@@ -144,7 +150,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Open or create the store in `dir`.
+    /// Opens or creates the store in `dir`.
     pub fn open(dir: &Path, reserve: Option<Reserve>) -> Result<Self, DiskError> {
         #[cfg(feature = "simulation")]
         if let Some(platter) = super::simulated::fake_disk(dir) {
@@ -154,7 +160,7 @@ impl Disk {
             .path(dir)
             .cache_capacity(CACHE_BYTES)
             .mode(sled::Mode::LowSpace)
-            // No automatic flushes: an idle voter writes nothing.
+            // Disable automatic flushes so that an idle voter writes nothing.
             .flush_every_ms(None);
         let open = || prepare_store(dir).map_err(sled::Error::from).and_then(|()| settings.open());
         // sled writes a snapshot when it opens a store.
@@ -165,7 +171,7 @@ impl Disk {
             File::open(&path).map_err(|source| DiskError::OpenToSync { path, source })
         };
         let file = opened(dir.join("db"))?;
-        // The names of sled's files must survive a power cut, like their content.
+        // The directory entries of sled's files must survive power loss too.
         for path in [dir.join("conf"), dir.to_path_buf()] {
             opened(path)?.sync_all().map_err(DiskError::Sync)?;
         }
@@ -224,7 +230,7 @@ impl Disk {
         }
     }
 
-    /// Apply `changes`. They are readable at once and durable after the next sync.
+    /// Applies `changes`. They are readable immediately and durable after the next sync.
     pub fn write(&self, changes: Changes) -> Result<(), DiskError> {
         self.check()?;
         if let Some(bytes) = changes.too_large {
@@ -243,7 +249,7 @@ impl Disk {
         }
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         self.check()?;
         match &self.medium {
@@ -255,7 +261,7 @@ impl Disk {
         }
     }
 
-    /// Keys and values from `from` up to but not including `to`, in key order.
+    /// Returns the keys and values from `from` (inclusive) to `to` (exclusive), in key order.
     pub fn scan(
         &self,
         from: &[u8],
@@ -275,9 +281,9 @@ impl Disk {
         }
     }
 
-    /// Call `done` once everything written before is on the disk, or with the error.
+    /// Calls `done` once all earlier writes are durable, or with the error if the sync fails.
     ///
-    /// Calls that arrive during a sync share the next one.
+    /// Calls that arrive during a sync share the next sync.
     pub fn sync_then(
         self: &Arc<Self>,
         done: impl FnOnce(Result<(), Arc<DiskError>>) + Send + 'static,
@@ -297,7 +303,7 @@ impl Disk {
         }
     }
 
-    /// Wait until everything written before is on the disk.
+    /// Waits until all earlier writes are durable.
     pub async fn sync(self: &Arc<Self>) -> Result<(), DiskError> {
         let (sender, receiver) = oneshot::channel();
         // The waiter may have been dropped.
@@ -342,7 +348,8 @@ impl Disk {
         }
         match &self.medium {
             DiskBackend::Sled { db, file, reserve } => {
-                // Read before the flush, so that it describes nothing that the flush misses.
+                // Read the watermark before the flush, so that it only covers writes that the flush
+                // includes.
                 let watermark = self.watermark();
                 db.flush().map_err(DiskError::Flush)?;
                 reserve.iter().for_each(Reserve::refill);
@@ -365,7 +372,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.failed.get().is_some() {
-            // sled's own drop would fsync once more and panic if that fails: leak it instead.
+            // Leak the database, because dropping it would fsync again and panic on failure.
             match &self.medium {
                 DiskBackend::Sled { db, .. } => std::mem::forget(db.clone()),
                 #[cfg(feature = "simulation")]
@@ -379,12 +386,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Make the file names in a directory durable.
+/// Syncs a directory to make its entries durable.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Create `dir` and make its name durable.
+/// Creates `dir` and syncs its parent, so that the new directory is durable.
 pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     match dir.parent() {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// This many new terms within [`STORM_WINDOW`] count as a storm. The loss of a leader takes one
-/// term, a split vote another one.
+/// Number of new terms within [`STORM_WINDOW`] that counts as a storm. Losing a leader takes one
+/// term, and a split vote takes another.
 const STORM_TERMS: u64 = 6;
 const STORM_WINDOW: Duration = Duration::from_secs(12);
 /// The normal timing is restored after the leader has been stable for this long.
@@ -43,8 +43,8 @@ impl ElectionTiming {
         if !led || term != self.steady_from.1 {
             self.steady_from = (now, term);
         }
-        // The first term that a restarted raft reports includes all earlier ones, so start to count
-        // from there.
+        // After a restart, Raft's first reported term includes all earlier elections, so start
+        // counting from that term.
         if self.counted_from.1 == 0 {
             self.counted_from = (now, term);
         }
@@ -65,7 +65,7 @@ impl ElectionTiming {
 }
 
 impl Consensus {
-    /// Adjust the timing until `stop`.
+    /// Adjusts the Raft timing until `stop` is cancelled.
     pub async fn watch_election_timing(self: Arc<Self>, stop: CancellationToken) {
         let mut leadership = self.leadership();
         let mut weather = ElectionTiming::new(Instant::now(), leadership.borrow().term);

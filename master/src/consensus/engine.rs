@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How long a stopping engine waits until openraft's tasks have released the log.
+/// Timeout for openraft's tasks to release the log when an engine stops.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long queued proposals may delay a timing change.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ pub(super) struct Engine {
 }
 
 impl EngineParts {
-    /// Start raft; without a `profile`, use the one for the stored membership.
+    /// Starts Raft. Without a `profile`, selects the profile from the stored membership.
     pub async fn start(&self, profile: Option<Profile>) -> Result<Engine, ConsensusError> {
         let mut log = LogStore::new(self.disk.clone());
         let mut machine = self.machine.clone();
@@ -79,8 +79,8 @@ impl EngineParts {
             .map_err(|e| ConsensusError::Start(Box::new(e)))?;
         let mut voters = membership.voter_ids();
         if voters.next() == Some(self.id) && voters.next().is_none() && !recovering {
-            // The first tick would start the election too, one and a half heartbeats later. This
-            // only fails if raft has stopped, which the supervisor reports.
+            // Start the election now instead of at the first tick, 1.5 heartbeat intervals later.
+            // This only fails if Raft has stopped, which the supervisor reports.
             let _ = raft.trigger().elect().await;
         }
         let supervisor = Supervisor {
@@ -126,9 +126,9 @@ impl EngineParts {
         })
     }
 
-    /// Wait until only the voter itself uses the log; returns whether that happened in time.
+    /// Waits until all other references to the log are dropped. Returns `false` on timeout.
     pub async fn released(&self) -> bool {
-        // openraft's workers end by themselves, a moment after its core task.
+        // openraft's workers exit on their own shortly after its core task.
         let released = async {
             while Arc::strong_count(&self.disk) > 1 {
                 tokio::time::sleep(RELEASE_POLL).await;
@@ -139,8 +139,8 @@ impl EngineParts {
 }
 
 impl Engine {
-    /// Stop the engine. Work that has begun is finished; waiting proposals fail, unless `drain` is
-    /// set: then they are handled first, within a time limit.
+    /// Stops the engine after in-flight work finishes. Queued proposals fail, unless `drain` is
+    /// set, in which case they are processed first for up to [`DRAIN_TIMEOUT`].
     pub async fn stop(self, drain: bool) {
         let Engine {
             raft,
@@ -154,10 +154,10 @@ impl Engine {
         drop(elector);
         if let Some(standing) = standing {
             standing.abort();
-            // The task uses the log until it has ended.
+            // The task holds the log until it exits.
             let _ = standing.await;
         }
-        // Without the proposer, the batcher ends after the proposals that it already has.
+        // Dropping the proposer makes the batcher exit after its queued proposals.
         drop(proposer);
         let most = if drain { DRAIN_TIMEOUT } else { Duration::ZERO };
         let drained = tokio::time::timeout(most, &mut batching).await.is_ok();
@@ -168,7 +168,7 @@ impl Engine {
             );
         }
         drop(raft);
-        // A task that panicked has ended too.
+        // Ignore join errors: a task that panicked has also exited.
         let _ = supervising.await;
         if !drained {
             let _ = batching.await;

@@ -42,8 +42,8 @@ pub enum ConsensusError {
     ReadLog(#[source] LogError),
     #[error("failed to open the Raft snapshots")]
     OpenSnapshots(#[source] SnapshotError),
-    /// Entries up to `purged` were removed from the log because a snapshot contained them, but no
-    /// such snapshot is left. Starting would lose acknowledged changes.
+    /// Entries up to `purged` were removed from the log because a snapshot covered them, but that
+    /// snapshot is missing. Starting would lose acknowledged changes.
     #[error(
         "the Raft log starts after index {purged}, but no readable snapshot in {dir} covers \
          that index"
@@ -85,8 +85,8 @@ pub enum ConsensusError {
 }
 
 impl ConsensusError {
-    /// Whether the log or its snapshots are damaged. An entry that cannot be decoded is not damage:
-    /// sled has verified its checksum, so a later release has written it.
+    /// Returns whether the log or its snapshots are damaged. An entry that cannot be decoded does
+    /// not count as damage: sled has verified its checksum, so it was written by a newer release.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Self::OpenLog(error) | Self::ReadLog(LogError::Disk(error)) => error.is_damage(),

@@ -1,4 +1,4 @@
-//! Makes sure that only one process at a time uses the directory. This module owns only the file
+//! Ensures that only one process uses the Raft directory at a time. This module owns only the file
 //! `lock`.
 
 use nix::errno::Errno;
@@ -41,20 +41,20 @@ fn holder(pid: &Option<u32>) -> String {
     }
 }
 
-/// Held while the directory is in use; the kernel releases it when the process ends.
+/// An exclusive lock on the directory. The kernel releases it when the process exits.
 ///
-/// The file is never removed: otherwise two processes could lock two different files.
+/// The lock file is never removed, because two processes could then lock two different files.
 #[derive(Debug)]
 pub(super) struct DirLock {
     _file: Flock<File>,
 }
 
 impl DirLock {
-    /// Take the lock of `dir` without waiting.
+    /// Acquires the lock on `dir` without blocking.
     ///
     /// # Errors
-    /// [`LockError::Held`] with the holder's pid when another process (or another voter of this
-    /// one) has it.
+    /// [`LockError::Held`] with the holder's pid if another process, or another voter in this
+    /// process, holds the lock.
     pub fn acquire(dir: &Path) -> Result<Self, LockError> {
         let path = dir.join(LOCK_FILE);
         let file = OpenOptions::new()
@@ -75,7 +75,8 @@ impl DirLock {
             }
             Err((_, source)) => return Err(LockError::Take { path, source }),
         };
-        // In place: a truncated file would lose its block, which a full disk does not give back.
+        // Overwrite in place. Truncating would free the file's block, which could not be
+        // reallocated on a full disk.
         file.write_all(format!("{:<10}\n", std::process::id()).as_bytes())
             .map_err(|source| LockError::Write { path, source })?;
         Ok(Self { _file: file })

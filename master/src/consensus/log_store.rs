@@ -1,9 +1,9 @@
-//! openraft's log and vote in the disk store. This module decides what must be on the disk before
+//! Stores openraft's log and vote on disk. This module decides which writes must be durable before
 //! openraft continues.
 //!
-//! The vote is synced before `save_vote` returns, an append before its callback is called. The
-//! marker of the last committed entry is only written together with the next append: an old marker
-//! makes the next start a moment slower, a separate sync would slow down every write.
+//! The vote is synced before `save_vote` returns, and an append is synced before its callback runs.
+//! The commit marker is only written with the next append: a stale marker slows down the next
+//! startup slightly, whereas a separate sync would slow down every write.
 
 use super::disk::{Changes, Disk, DiskError};
 use super::record::{
@@ -24,14 +24,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
-/// Keys that a purge removes in one batch; this limits its memory.
+/// Maximum number of keys that a purge removes per batch, which bounds its memory usage.
 const PURGE_KEYS_MAX: usize = 512;
 /// Number of recent entries cached in memory. Each entry is read right after it is appended, once
 /// per follower and once to apply it. Entries are written sequentially, so a few are enough.
 const RECENT_ENTRIES_MAX: usize = 8;
-/// Largest stored size of a cached entry, in bytes.
+/// Maximum stored size of a cached entry, in bytes.
 const RECENT_BYTES_MAX: usize = 1024 * 1024;
-/// Stored bytes of entries read at once for a follower; one entry is always read.
+/// Maximum stored bytes per read for a follower. At least one entry is always read.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, Error)]
@@ -52,14 +52,14 @@ pub enum LogError {
 #[derive(Clone)]
 pub(super) struct LogStore {
     disk: Arc<Disk>,
-    /// To be written with the next append.
+    /// The commit marker to write with the next append.
     committed: Arc<Mutex<Option<LogId>>>,
     /// Bytes appended since the log was opened.
     appended_bytes: Arc<AtomicU64>,
     recent: Arc<Mutex<EntryCache>>,
 }
 
-/// The last entries of the log with their stored bytes, in order and without a gap.
+/// The most recent log entries with their stored sizes, contiguous and in order.
 #[derive(Default)]
 struct EntryCache(VecDeque<(Entry, usize)>);
 
@@ -80,8 +80,8 @@ impl EntryCache {
         }
     }
 
-    /// The entries from `start` up to before `end`, if all of them are here, until they take more than
-    /// `budget` bytes.
+    /// Returns the entries in `start..end` if all of them are cached, stopping once their size
+    /// exceeds `budget` bytes.
     fn between(&self, start: u64, end: u64, budget: usize) -> Option<Vec<Entry>> {
         let (first, last) = (self.0.front()?.0.log_id.index, self.0.back()?.0.log_id.index);
         if start < first || start >= end || end > last + 1 {
@@ -108,12 +108,12 @@ impl LogStore {
         }
     }
 
-    /// Counts the bytes of every append, for the compaction policy.
+    /// Returns the counter of appended bytes, which the compaction policy uses.
     pub fn appended_bytes(&self) -> Arc<AtomicU64> {
         self.appended_bytes.clone()
     }
 
-    /// The last entry that was purged.
+    /// Returns the id of the last purged entry.
     pub fn purged(&self) -> Result<Option<LogId>, LogError> {
         self.marker(PURGED_KEY)
     }
@@ -134,7 +134,7 @@ impl LogStore {
         Ok(self.read(index, Bound::Included(index), usize::MAX)?.first().map(|e| e.log_id))
     }
 
-    /// The sum of the checksums of the entries that are not purged, from `start` to before `end`.
+    /// Returns the sum of the checksums of the unpurged entries in `start..end`.
     fn checksum(&self, start: u64, end: u64) -> Result<u64, LogError> {
         let start = start.max(next_index(self.purged()?));
         let mut sum = 0_u64;
@@ -159,10 +159,9 @@ impl LogStore {
         self.id_at(record::index_of(&last?.0)?)
     }
 
-    /// The last entry in the log, or the last one that was purged.
+    /// Returns the id of the last entry in the log, or of the last purged entry if that is later.
     pub fn last_log_id(&self) -> Result<Option<LogId>, LogError> {
-        // If a crash interrupts a purge, entries may be left that the marker already counts as
-        // purged.
+        // An interrupted purge can leave entries behind that the marker already counts as purged.
         Ok(self.last()?.max(self.purged()?))
     }
 
@@ -171,7 +170,7 @@ impl LogStore {
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
-    /// Entries from `start` to `end` until they take more than `budget` bytes.
+    /// Reads the entries from `start` to `end`, stopping once their size exceeds `budget` bytes.
     fn read(&self, start: u64, end: Bound<u64>, budget: usize) -> Result<Vec<Entry>, LogError> {
         let to = match end {
             Bound::Included(end) => end.checked_add(1),
@@ -256,7 +255,8 @@ impl LogStore {
             watermark.last = before.max(watermark.purged);
             watermark.checksum = watermark.checksum.wrapping_sub(removed);
         });
-        // sled may make the removal durable at any time, and the log must never be behind the watermark.
+        // Sync the lowered watermark first: sled may persist the removal at any time, and the log
+        // must never be behind the watermark.
         self.disk.sync().await?;
         let mut changes = Changes::default();
         for pair in self.disk.scan(&record::key(index, 0), ENTRIES_END) {
@@ -266,8 +266,8 @@ impl LogStore {
         Ok(self.disk.sync().await?)
     }
 
-    /// The marker is written first, with the first keys: only the marker decides what is purged;
-    /// removing the other keys may stop at any point.
+    /// Purges the entries up to `upto`. The purge marker is written in the first batch and is
+    /// authoritative, so removing the remaining keys can safely be interrupted.
     async fn remove_upto(&self, upto: LogId) -> Result<(), LogError> {
         self.recent().0.retain(|(entry, _)| entry.log_id.index > upto.index);
         let removed = self.checksum(0, upto.index + 1)?;

@@ -45,8 +45,7 @@ impl Membership for Members {
 
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_> {
         let consensus = self.0.clone();
-        // Runs in a separate task: if the caller stops waiting, a change of timing must still be
-        // completed.
+        // Spawn a task so that a timing change completes even if the caller stops waiting.
         let changing = tokio::spawn(async move { apply_change(&consensus, change).await });
         Box::pin(async move {
             match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {

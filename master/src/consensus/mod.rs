@@ -1,4 +1,4 @@
-//! The replicated log: one openraft voter over sled, applied to the store.
+//! The replicated log: an openraft voter backed by sled, whose entries are applied to the store.
 //!
 //! ```text
 //! propose -> proposer (queue, clock, batches) -> openraft -> log_store -> disk (sled + fsync)
@@ -7,13 +7,13 @@
 //!                       store <- state_machine <- committed entries; snapshot (files)
 //! ```
 //!
-//! This module owns its directory and every write of the store. Reads use the store directly. Other
-//! modules of the master use [`Consensus`] through the trait `Propose`.
+//! This module owns its directory and all writes to the store. Reads use the store directly. The
+//! master's other modules use [`Consensus`] through the `Propose` trait.
 //!
-//! If openraft cannot write its log, it stops for good: from then on every proposal fails with the
-//! reason, no acknowledged change is lost, reads still work, and [`Consensus::failed`] returns so
-//! that the process can be restarted. A full or read-only disk is noticed before that; then only
-//! proposals fail, until there is space again.
+//! If openraft cannot write its log, it stops permanently. Every later proposal then fails with the
+//! cause, and [`Consensus::failed`] returns so that the process can be restarted. No acknowledged
+//! change is lost, and reads still work. A full or read-only disk is detected before the write, in
+//! which case only proposals fail until space is available again.
 
 mod batch_limit;
 mod blocking;
@@ -82,28 +82,29 @@ use stores::Stores;
 use tokio::sync::watch;
 use types::{Metrics, Raft};
 
-/// Entries between two snapshots.
+/// Number of log entries between snapshots.
 pub const SNAPSHOT_EVERY: u64 = 5_000;
-/// Free bytes of the disk below which proposals are refused: space for the writes that an entry
-/// causes (a sled segment, a vote, a snapshot of a small cluster).
+/// Free disk space in bytes below which proposals are rejected. It covers the writes that an entry
+/// can cause: a sled segment, a vote and a snapshot of a small cluster.
 pub const DISK_RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The watermark file below a node's data directory. It is kept with the identity that made the
-/// acknowledgements, so that a deleted log is noticed too.
+/// Path of the watermark file within a node's data directory. It is stored with the identity that
+/// acknowledged the entries, so that deletion of the log is detected too.
 pub const WATERMARK_FILE: &str = "identity/log.watermark";
 
-/// The directory, the node and the settings of a voter.
+/// Configuration of a voter.
 #[derive(Clone, Debug)]
 pub struct ConsensusConfig {
-    /// Directory for only this voter; created if missing.
+    /// Directory for this voter's exclusive use. Created if missing.
     pub dir: PathBuf,
     pub node: NodeId,
-    /// The file that records what the log has acknowledged; `None`: lost entries go unnoticed.
+    /// The file that records what the log has acknowledged. With `None`, lost entries are not
+    /// detected.
     pub watermark: Option<PathBuf>,
     /// Whether this node bootstraps the cluster if there is no log yet. Otherwise it waits for
     /// other masters.
     pub bootstraps: bool,
-    /// `None`: the profile for the stored membership.
+    /// The Raft timing. With `None`, it is selected from the stored membership.
     pub profile: Option<Profile>,
     pub snapshot_every: u64,
     pub disk_reserve_bytes: u64,
@@ -112,7 +113,7 @@ pub struct ConsensusConfig {
 }
 
 impl ConsensusConfig {
-    /// The defaults for `node` in `dir`.
+    /// Returns the default configuration for `node` in `dir`.
     pub fn new(dir: impl Into<PathBuf>, node: NodeId) -> Self {
         Self {
             dir: dir.into(),
@@ -126,7 +127,7 @@ impl ConsensusConfig {
         }
     }
 
-    /// The defaults for the master of a node's data directory.
+    /// Returns the default configuration for the master in a node's data directory.
     pub fn of_node(data_dir: &Path, node: NodeId) -> Self {
         let watermark = Some(data_dir.join(WATERMARK_FILE));
         Self { watermark, ..Self::new(data_dir.join("master/raft"), node) }
@@ -160,14 +161,14 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Open (or create) the voter in `config.dir`, recover its state, and start it.
+    /// Opens or creates the voter in `config.dir`, recovers its state and starts it.
     ///
-    /// After that, the store contains all entries that were known as committed; a single voter that
-    /// has led before leads at once.
+    /// On return, the store contains all entries that were known to be committed. A single voter
+    /// that was the leader before becomes the leader again immediately.
     ///
     /// # Errors
     /// [`ConsensusError::Lock`] if another process uses the directory, or the error from opening
-    /// the log or the snapshots; then nothing was changed.
+    /// the log or the snapshots. Nothing is changed on error.
     pub async fn open(
         config: ConsensusConfig,
         peers: Arc<dyn PeerLink>,
@@ -236,12 +237,13 @@ impl Consensus {
         }
     }
 
-    /// Why this master's log was set aside, until the leader has readmitted the master.
+    /// Returns why this master's log was set aside as damaged. Returns `None` once the leader has
+    /// readmitted the master.
     pub fn log_damage(&self) -> Option<String> {
         read(&self.parts).as_ref()?.disk.watermark().lost
     }
 
-    /// Whether this master has lost its log and has not caught up yet.
+    /// Returns whether this master has lost its log and has not caught up yet.
     pub fn is_recovering(&self) -> bool {
         read(&self.parts).as_ref().is_some_and(|parts| parts.disk.watermark().is_recovering())
     }
@@ -265,10 +267,12 @@ impl Consensus {
         self.leadership.clone()
     }
 
-    /// Wait until a leader is known; if it is this master, also until its store is up to date.
+    /// Waits until a leader is known. If this master is the leader, also waits until its store is
+    /// up to date.
     ///
     /// # Errors
-    /// [`ConsensusError::NoLeader`] after `timeout`, [`ConsensusError::Failures`] when raft stopped.
+    /// [`ConsensusError::NoLeader`] after `timeout`, or [`ConsensusError::Failed`] if Raft has
+    /// stopped.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<NodeId, ConsensusError> {
         let mut leadership = self.leadership();
         let ready = |seen: &Leadership| {
@@ -294,8 +298,8 @@ impl Consensus {
         self.failure.borrow().clone()
     }
 
-    /// Returns the reason once raft has stopped for good and the process should restart; never
-    /// returns after a regular shutdown.
+    /// Waits until Raft has stopped permanently and returns the reason. The process should then
+    /// restart. Never returns after a normal shutdown.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
         loop {
@@ -318,7 +322,7 @@ impl Consensus {
         }
     }
 
-    /// Start an election now, at the request of another master that is about to leave.
+    /// Starts an election immediately, at the request of another master that is about to leave.
     pub async fn campaign(&self) {
         if let Some(raft) = self.raft().ok().filter(|_| !self.is_recovering()) {
             // This only fails if raft has stopped, which the supervisor reports.
@@ -396,7 +400,8 @@ impl Consensus {
         parts.machine.contents().encode().map_err(ConsensusError::Image)
     }
 
-    /// Stop, and release the directory. Waiting proposals fail; the store stays readable.
+    /// Stops the voter and releases the directory. Queued proposals fail, but the store stays
+    /// readable.
     pub async fn shutdown(&self) {
         let _one_at_a_time = self.switching.lock().await;
         let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
@@ -411,7 +416,7 @@ impl Consensus {
             std::mem::forget(lock);
             return;
         }
-        // In this order: the log must be closed before another process gets the lock.
+        // Order matters: the log must be closed before another process can acquire the lock.
         drop(parts);
         drop(lock);
     }
@@ -421,12 +426,12 @@ impl Consensus {
         engine.as_ref().map(|engine| engine.raft.clone()).ok_or_else(shut_down)
     }
 
-    /// A copy of raft's latest metrics: holding the original would block raft.
+    /// Returns a copy of Raft's latest metrics. Holding a borrow instead would block Raft.
     fn metrics(&self) -> Option<Metrics> {
         self.raft().ok().map(|raft| raft.metrics().borrow().clone())
     }
 
-    /// Whether this voter runs as the only one.
+    /// Returns whether this voter runs with the single-voter profile.
     pub fn is_single_voter(&self) -> bool {
         self.profile() == Some(Profile::SingleVoter)
     }

@@ -33,9 +33,10 @@ pub enum RaftRequest {
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<RaftId>),
     Snapshot(SnapshotChunk),
-    /// Ask whether a candidate whose log ends here would get a vote; changes nothing.
+    /// Asks whether a candidate with this last log id would get a vote. Has no side effects.
     PreVote(Option<LogId>),
-    /// The entry that removed a master whose log was lost; see [`super::rejoin`].
+    /// Readmits a master that lost its log. Carries the id of the entry that removed it; see
+    /// [`super::rejoin`].
     Readmit(LogId),
 }
 
@@ -44,10 +45,10 @@ pub enum RaftRequest {
 pub struct SnapshotChunk {
     pub vote: Vote,
     pub meta: SnapshotMeta,
-    /// Position in bytes of `data` in the snapshot.
+    /// Byte offset of `data` in the snapshot.
     pub offset: u64,
     pub data: Octets,
-    /// Whether this is the last one.
+    /// Whether this is the last chunk.
     pub done: bool,
 }
 
@@ -57,12 +58,12 @@ pub enum RaftReply {
     Append(AppendEntriesResponse<RaftId>),
     Vote(VoteResponse<RaftId>),
     Snapshot(InstallSnapshotResponse<RaftId>),
-    /// The chunk does not continue what was received: start again.
+    /// The chunk does not follow the previous chunk, so the transfer must restart.
     SnapshotMismatch(SnapshotMismatch),
     PreVote(bool),
-    /// The other master's raft has stopped.
+    /// Raft has stopped on the other master.
     Stopped(Fatal<RaftId>),
-    /// The other master has lost its log, and takes no part until it is readmitted.
+    /// The other master has lost its log and does not participate until it is readmitted.
     LogLost,
     Readmitted,
 }
@@ -140,7 +141,7 @@ fn stopped(error: RaftError<RaftId>) -> RaftReply {
     }
 }
 
-/// Makes a [`PeerNetwork`] for each peer openraft names.
+/// Creates a [`PeerNetwork`] for each peer that openraft contacts.
 pub(super) struct Network {
     link: Arc<dyn PeerLink>,
 }
@@ -160,7 +161,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One peer, as openraft calls it.
+/// openraft's client for one peer.
 pub(super) struct PeerNetwork {
     link: Arc<dyn PeerLink>,
     target: RaftId,

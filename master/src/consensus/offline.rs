@@ -1,10 +1,11 @@
 //! Offline operations on a stopped voter's directory: restoring it from a backup, and making it the
 //! only voter after the other masters are lost.
 //!
-//! Both write one snapshot in which this node is the only voter, at a much higher index. The jump
-//! is needed because agents reject assignments older than their last ones, which may be newer than
-//! this state. At the next start, openraft drops the log before that snapshot. The snapshot file is
-//! written last and atomically, so nothing has changed until it exists.
+//! Both operations write a snapshot in which this node is the only voter, at a much higher index.
+//! The jump is needed because agents reject assignments older than those they last received, which
+//! may be newer than this state. At the next startup, openraft drops the log before that snapshot.
+//! The snapshot file is written last and atomically, so the operation has no effect until the file
+//! exists.
 
 use super::ConsensusConfig;
 use super::disk::{self, Disk};
@@ -24,22 +25,22 @@ use openraft::{CommittedLeaderId, Membership, RaftLogReader};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The smallest jump of the index: more entries than a master ever writes.
+/// Minimum index jump, which exceeds the number of entries that a master ever writes.
 const INDEX_JUMP_MIN: u64 = 1_000_000_000_000;
-/// Indexes for each millisecond of the clock: no log grows as fast. So a backup that is restored a
-/// second time begins after all entries that followed the first restore.
+/// Log indexes per millisecond of wall-clock time. No log grows this fast, so a second restore of
+/// the same backup starts beyond all entries written after the first restore.
 const INDEXES_PER_MS: u64 = 1000;
-/// Log entries applied at once.
+/// Number of log entries applied per batch.
 const APPLY_BATCH_SIZE: u64 = 64;
 
 /// The cluster's state from a backup.
 pub struct StateSnapshot(Contents);
 
 impl StateSnapshot {
-    /// Decode the result of [`super::Consensus::image`].
+    /// Decodes the output of [`super::Consensus::export_snapshot`].
     ///
     /// # Errors
-    /// [`ConsensusError::StateSnapshot`]: the data is damaged, or has a later version.
+    /// [`ConsensusError::Image`] if the data is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, ConsensusError> {
         Contents::decode(bytes).map(Self).map_err(ConsensusError::Image)
     }
@@ -52,26 +53,27 @@ impl StateSnapshot {
 /// The result of [`recover`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Masters that do not belong to the cluster any more, with their names.
+    /// Ids and names of the masters that were removed from the cluster.
     pub removed: Vec<(NodeId, String)>,
-    /// The last entry known here.
+    /// Index of the last entry in this node's log.
     pub last_index: u64,
-    /// Cluster time of the last change known here.
+    /// Cluster time of the last change in this node's log.
     pub last_change: Time,
 }
 
-/// Whether the master's log was found damaged, and the master has not been readmitted.
+/// Returns whether the master's log was found to be damaged and the master has not been readmitted.
 pub fn is_log_lost(config: &ConsensusConfig) -> bool {
     let path = config.watermark.as_deref().filter(|path| path.exists());
     let stored = path.and_then(|path| WatermarkFile::open::<Watermark>(path).ok()?.1);
     stored.is_some_and(|watermark| watermark.lost.is_some())
 }
 
-/// Make `config.dir` the directory of `config.node`, the only voter, with the state of `image`. `edit` makes the
-/// node a member; other masters are removed and returned.
+/// Initializes `config.dir` with the state in `image` and `config.node` as the only voter. `edit`
+/// must add the node to the state. Removes the other masters and returns them.
 ///
 /// # Errors
-/// [`ConsensusError::NotEmpty`] if there is a log that is not lost; else the error from writing.
+/// [`ConsensusError::NotEmpty`] if the directory has a log that is not marked as lost, or a write
+/// error.
 pub async fn restore_snapshot(
     config: &ConsensusConfig,
     image: StateSnapshot,
@@ -105,12 +107,12 @@ pub async fn restore_snapshot(
     Ok(removed)
 }
 
-/// Make the voter in `config.dir` the only one. Its whole log is kept, even entries that may not be
-/// on a quorum: they may have been acknowledged.
+/// Makes the voter in `config.dir` the only voter. Its entire log is retained, including entries
+/// that may not have reached a quorum, because they may have been acknowledged.
 ///
 /// # Errors
-/// The directory contains no cluster's state, the node was removed from the cluster, or it is
-/// already the only voter; else the error from reading or writing, and then nothing has changed.
+/// The directory contains no cluster state, the node was removed from the cluster, it is already
+/// the only voter, or a read or write failed. Nothing is changed on error.
 pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, ConsensusError> {
     let (dir, node) = (&config.dir, &config.node);
     let id = raft_id(node)?;
@@ -154,7 +156,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     Ok(Recovery { removed, last_index, last_change })
 }
 
-/// Write `state` as the new starting point of this node as the only voter.
+/// Writes `state` as a snapshot in which this node is the only voter.
 async fn write_single_voter_snapshot(
     mut log: LogStore,
     snapshots: &Snapshots,
@@ -180,7 +182,7 @@ async fn write_single_voter_snapshot(
     Ok(removed)
 }
 
-/// The index from which the log continues.
+/// Returns the index at which the log continues.
 fn jump_index(applied: u64, clock: Time) -> u64 {
     applied.saturating_add(INDEX_JUMP_MIN).max(clock.0.saturating_mul(INDEXES_PER_MS))
 }
@@ -197,7 +199,7 @@ fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(No
         .collect();
     for (node, name) in &removed {
         state.nodes.remove(node);
-        // Its messages are rejected if it is switched on again.
+        // The tombstone rejects the node's messages if it is powered on again.
         let record = NodeTombstone { name: name.clone(), master: true, at: state.now };
         state.removed.insert(node.clone(), record);
         let agent_id: AgentId = node.agent();

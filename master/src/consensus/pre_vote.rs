@@ -28,7 +28,7 @@ use tokio::time::Instant;
 /// The randomized delay before an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CampaignTiming {
-    /// For this time after a leader's last message, openraft grants no votes.
+    /// How long openraft refuses to grant votes after the leader's last message.
     pub lease: Duration,
     /// Maximum additional delay. The minimum delay between two attempts is a quarter of this.
     pub spread: Duration,
@@ -68,7 +68,7 @@ impl ElectionState {
     }
 }
 
-/// Starts the elections for one engine's raft.
+/// Starts elections for an engine's Raft instance.
 pub(super) struct Candidacy {
     pub own: RaftId,
     pub raft: Raft,
@@ -79,7 +79,7 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// Start an election whenever one is due, until raft stops.
+    /// Starts an election whenever the election timeout expires, until Raft stops.
     pub async fn run(self) {
         let metrics = self.raft.metrics();
         let mut from = Instant::now() + self.timing.lease;
@@ -163,7 +163,7 @@ pub(super) struct RequestHandler {
     pub raft: Raft,
     pub log: LogStore,
     pub standing: Arc<ElectionState>,
-    /// As [`CampaignTiming::lease`]; `None` without other voters.
+    /// Same as [`CampaignTiming::lease`], or `None` for a single voter.
     pub lease: Option<Duration>,
     pub space: DiskSpace,
 }
@@ -181,7 +181,8 @@ impl RequestHandler {
             RaftRequest::Snapshot(chunk) => (Some(chunk.vote), Some(DiskPriority::Adds)),
             _ => (None, None),
         };
-        // A failed write would stop Raft for good; a follower without room only falls behind.
+        // A failed write would stop Raft permanently. Declining the request only makes this
+        // follower fall behind.
         if write.is_some_and(|priority| self.space.check(priority).is_err()) {
             return RaftReply::Stopped(Fatal::Stopped);
         }
@@ -216,7 +217,7 @@ impl RequestHandler {
     }
 }
 
-/// Whether these are a majority of every configuration.
+/// Returns whether `granted` is a majority in every configuration.
 fn is_quorum(granted: &BTreeSet<RaftId>, configurations: &[BTreeSet<RaftId>]) -> bool {
     let is_majority =
         |voters: &BTreeSet<RaftId>| voters.intersection(granted).count() * 2 > voters.len();

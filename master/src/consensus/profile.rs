@@ -1,4 +1,4 @@
-//! Raft's timing, and every number with which openraft is configured.
+//! Raft timing profiles and all other openraft settings.
 
 use super::error::ConsensusError;
 use super::pre_vote::CampaignTiming;
@@ -7,27 +7,27 @@ use openraft::{Config, Membership, SnapshotPolicy};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes in one chunk of a snapshot for a follower: well under a frame's 8 MiB.
+/// Size in bytes of the snapshot chunks sent to a follower, well below the 8 MiB frame limit.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 /// Timeout for a follower to write and install a snapshot on a slow SD card, in milliseconds.
 const SNAPSHOT_INSTALL_MS: u64 = 30_000;
-/// Entries in one message to a follower.
+/// Maximum number of entries per message to a follower.
 const PAYLOAD_ENTRIES_MAX: u64 = 300;
 
-/// Timing of heartbeats and elections.
+/// Heartbeat and election timing.
 ///
-/// openraft reads it only when raft starts: before the first member is added to a single voter,
-/// raft must be restarted with [`Profile::Fast`]. Otherwise the others would wait too long for its
-/// heartbeats, and replace it as the leader again and again.
+/// openraft reads the timing only at startup, so a single voter must restart Raft with
+/// [`Profile::Fast`] before it adds its first member. Otherwise the other members would time out
+/// waiting for its heartbeats and depose it repeatedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// A single voter: there are no followers for heartbeats and no other candidates, so a fast
-    /// timer would only use the processor.
+    /// A single voter. It has no followers and no competing candidates, so a fast timer would only
+    /// waste CPU time.
     SingleVoter,
-    /// Several voters on a good network and disks.
+    /// Several voters with a fast network and fast disks.
     Fast,
-    /// Several voters on emulated processors, or after elections without a lasting leader: fewer
-    /// heartbeats and unnecessary elections, but a longer pause if a leader really fails.
+    /// Several voters on emulated CPUs, or after an election storm. Sends fewer heartbeats and
+    /// causes fewer spurious elections, but failover takes longer.
     Slow,
 }
 
@@ -48,7 +48,7 @@ impl Profile {
     }
 
     /// Returns the default profile for several voters. A CPU emulated by QEMU stalls too long for
-    /// the fast one.
+    /// the fast profile.
     pub(super) fn multi_voter() -> Self {
         if is_emulated() { Profile::Slow } else { Profile::Fast }
     }
@@ -61,8 +61,8 @@ impl Profile {
         }
     }
 
-    /// The waits before an election; `None`: openraft's own timer decides, because there are no
-    /// other candidates.
+    /// Returns the delays before an election. Returns `None` for a single voter, which uses
+    /// openraft's own timer because there are no other candidates.
     pub(super) fn candidacy(self) -> Option<CampaignTiming> {
         let (_, least, most) = self.timing_ms();
         let timing = CampaignTiming {
@@ -72,9 +72,10 @@ impl Profile {
         (self != Profile::SingleVoter).then_some(timing)
     }
 
-    /// Heartbeat, shortest and longest election timeout, in milliseconds.
+    /// Returns the heartbeat interval and the minimum and maximum election timeouts, in
+    /// milliseconds.
     ///
-    /// openraft's timer always runs once every one and a half heartbeats.
+    /// openraft's timer always ticks every 1.5 heartbeat intervals.
     fn timing_ms(self) -> (u64, u64, u64) {
         match self {
             Profile::SingleVoter => (2_000, 4_000, 8_000),
@@ -83,7 +84,7 @@ impl Profile {
         }
     }
 
-    /// openraft's configuration for this timing.
+    /// Returns openraft's configuration for this profile.
     pub(super) fn config(self, snapshot_every: u64) -> Result<Arc<Config>, ConsensusError> {
         let (heartbeat, election_min, election_max) = self.timing_ms();
         #[cfg(feature = "simulation")]
@@ -99,11 +100,13 @@ impl Profile {
             // The log contains the entries of two snapshot intervals; a follower further behind
             // gets a snapshot.
             replication_lag_threshold: snapshot_every.saturating_mul(2),
-            // The supervisor decides: by bytes and by entries, never on a full disk, and it never
-            // purges entries that the older snapshot needs.
+            // The supervisor triggers snapshots and purges instead. It considers both bytes and
+            // entries, never takes a snapshot on a full disk, and never purges entries that the
+            // older snapshot needs.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            // Not `Config::default()`: that parses the process's environment and can exit it.
+            // All fields are listed because `Config::default()` parses the process's environment
+            // and can exit the process.
             purge_batch_size: 1,
             enable_tick: true,
             enable_heartbeat: true,

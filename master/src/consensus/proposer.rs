@@ -1,8 +1,8 @@
-//! Writes waiting commands into log entries. This module owns the queue, the leader's clock and
-//! group commit.
+//! Batches queued commands into log entries. This module owns the queue and group commit, and
+//! stamps commands with the leader's time.
 //!
-//! Only one entry is written at a time. Commands that arrive meanwhile share the next entry, and so
-//! its fsync: a busy cluster has larger entries.
+//! Only one entry is written at a time. Commands that arrive in the meantime share the next entry
+//! and its fsync, so entries grow with the load.
 
 use super::space::DiskSpace;
 use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
@@ -16,15 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Largest number of commands in the queue; callers with further ones wait.
+/// Capacity of the command queue. Callers wait while it is full.
 const COMMANDS_QUEUED_MAX: usize = 1024;
-/// Commands in one entry.
+/// Maximum number of commands per entry.
 const BATCH_COMMANDS_MAX: usize = 256;
-/// Encoded bytes of commands in one entry, unless a single one is larger.
+/// Maximum encoded size of an entry's commands in bytes. A larger command gets its own entry.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// Encoded bytes of one command: half a frame, so that it can be sent to a follower.
+/// Maximum encoded size of a command in bytes. It is half the frame limit, so that the command can
+/// be sent to a follower.
 const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How long a quorum may take for an entry before its proposers get an error.
+/// Timeout for a quorum to commit an entry, after which its proposers get an error.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct QueuedProposal {
@@ -48,7 +49,7 @@ pub(super) struct Batcher {
 }
 
 impl Proposer {
-    /// A queue into the log of `raft`; the caller must run the batcher.
+    /// Creates a queue that feeds the log of `raft`. The caller must run the returned batcher.
     pub fn new(raft: Raft, store: Arc<Store>, space: DiskSpace) -> (Self, Batcher) {
         let (sender, queue) = mpsc::channel(COMMANDS_QUEUED_MAX);
         (Self { queue: sender, space }, Batcher { queue, raft, store })
@@ -79,7 +80,7 @@ impl Proposer {
 }
 
 impl Batcher {
-    /// Write entries until the proposer is dropped.
+    /// Writes entries until the proposer is dropped.
     pub async fn run(mut self) {
         let mut leftover = None;
         loop {
@@ -124,7 +125,7 @@ impl Batcher {
                 let Outcomes(outcomes) = response.data;
                 for (answer, outcome) in answers.into_iter().zip(outcomes) {
                     let outcome = outcome.map(|events| Committed { index, events });
-                    // A caller that no longer waits can see the result in the store.
+                    // A caller that has stopped waiting can find the result in the store.
                     let _ = answer.send(outcome.map_err(ProposeError::Rejected));
                 }
             }
@@ -159,7 +160,7 @@ impl Batcher {
     }
 }
 
-/// The error for proposers once the log is closed.
+/// Returns the error that proposers get after the log is closed.
 pub(super) fn shut_down() -> ProposeError {
     ProposeError::Unavailable("this master is shutting down".to_string())
 }
@@ -167,7 +168,7 @@ pub(super) fn shut_down() -> ProposeError {
 type RequestedCommand = (Command, Option<Requester>);
 type ReplySender = oneshot::Sender<Result<Committed, ProposeError>>;
 
-/// A [`ProposeError`] for every proposer of a batch.
+/// The failure of a batch, which is converted to a [`ProposeError`] for each of its proposers.
 enum Failure {
     NotLeader,
     Unavailable(String),

@@ -27,7 +27,8 @@ pub(super) struct HeartbeatRounds {
 }
 
 impl HeartbeatRounds {
-    /// Wait for a round that began after this call, or begin one.
+    /// Returns the result of a round that started after this call, starting a new round if
+    /// necessary.
     async fn join<F>(&self, round: impl FnOnce() -> F) -> Result<(), ReadError>
     where
         F: Future<Output = Result<(), ReadError>>,
@@ -61,7 +62,8 @@ impl ReadGate for Consensus {
     }
 }
 
-/// Whether this is the only voter: then no other master can lead, and no heartbeats are needed.
+/// Returns whether this leader is the only voter. No other master can become the leader then, so no
+/// heartbeats are needed.
 fn is_only_voter(raft: &Raft, id: RaftId) -> bool {
     let metrics = raft.metrics();
     let seen = metrics.borrow();
@@ -106,7 +108,7 @@ mod tests {
         while begun.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
-        // These came while the first round was under way: its result is not valid for them.
+        // These reads arrive during the first round, so its result is not valid for them.
         let later: Vec<_> = (0..50).map(|_| read()).collect();
         tokio::task::yield_now().await;
         gate.add_permits(1);

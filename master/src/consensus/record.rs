@@ -12,9 +12,10 @@ use thiserror::Error;
 
 /// Storage format version. bramble reads this version and all earlier ones.
 const RECORD_VERSION: u8 = 1;
-/// Version byte and 16-bit number of parts.
+/// Size of the header: a version byte and a 16-bit part count.
 const HEAD_BYTES: usize = 3;
-/// Key: prefix, 64-bit index, 16-bit part, big-endian so that keys have the order of the entries.
+/// A key is this prefix, a 64-bit index and a 16-bit part number. The numbers are big-endian so
+/// that keys sort in log order.
 const ENTRY_PREFIX: u8 = b'l';
 const KEY_BYTES: usize = 11;
 
@@ -22,7 +23,7 @@ const KEY_BYTES: usize = 11;
 pub(super) const VOTE_KEY: &[u8] = b"mvote";
 /// The key of the last purged entry's id.
 pub(super) const PURGED_KEY: &[u8] = b"mpurged";
-/// The key of the id of the last entry that is known as committed.
+/// The key of the last known committed entry's id.
 pub(super) const COMMITTED_KEY: &[u8] = b"mcommitted";
 /// Sorts before every entry's key.
 pub(super) const ENTRIES_BEGIN: &[u8] = &[ENTRY_PREFIX];
@@ -56,7 +57,7 @@ pub enum RecordError {
     Key(usize),
 }
 
-/// Serialises as [`Record`].
+/// A borrowed form of [`Record`] with the same encoding.
 #[derive(Serialize)]
 struct RecordRef<'a> {
     #[serde(rename = "t")]
@@ -77,7 +78,7 @@ struct Record {
     payload: EntryPayload<TypeConfig>,
 }
 
-/// Key of a part of entry `index`.
+/// Returns the key for a part of entry `index`.
 pub(super) fn key(index: u64, part: u16) -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
     key[0] = ENTRY_PREFIX;
@@ -86,7 +87,7 @@ pub(super) fn key(index: u64, part: u16) -> [u8; KEY_BYTES] {
     key
 }
 
-/// Index of the entry that `key` is a part of.
+/// Returns the index of the entry that `key` belongs to.
 pub(super) fn index_of(key: &[u8]) -> Result<u64, RecordError> {
     let key: &[u8; KEY_BYTES] = key.try_into().map_err(|_| RecordError::Key(key.len()))?;
     let mut index = [0; 8];
@@ -94,7 +95,7 @@ pub(super) fn index_of(key: &[u8]) -> Result<u64, RecordError> {
     Ok(u64::from_be_bytes(index))
 }
 
-/// Split `entry` into parts, in order.
+/// Encodes `entry` and splits it into ordered parts.
 pub(super) fn encode(entry: &Entry) -> Result<Vec<Vec<u8>>, RecordError> {
     let index = entry.log_id.index;
     let leader = &entry.log_id.leader_id;
@@ -110,7 +111,7 @@ pub(super) fn encode(entry: &Entry) -> Result<Vec<Vec<u8>>, RecordError> {
     Ok(bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect())
 }
 
-/// Join the parts of entry `index`.
+/// Joins and decodes the parts of entry `index`.
 pub(super) fn decode(index: u64, parts: &[Vec<u8>]) -> Result<Entry, RecordError> {
     let bytes = parts.concat();
     let [version, high, low, body @ ..] = bytes.as_slice() else {
@@ -183,7 +184,7 @@ mod tests {
         assert!(matches!(index_of(VOTE_KEY), Err(RecordError::Key(5))));
     }
 
-    /// A log written by this version must stay readable by every later one.
+    /// Logs written by this version must remain readable by all later versions.
     #[test]
     fn the_stored_form_is_golden() {
         let golden = include_bytes!("fixtures/entry-v1.cbor");

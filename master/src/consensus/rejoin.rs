@@ -1,15 +1,15 @@
-//! Takes a master that has lost its log back into the cluster.
+//! Readmits a master that has lost its log.
 //!
-//! Such a master has forgotten its vote and its acknowledgements, so it must not count towards any
-//! quorum:
+//! Such a master has lost the record of its vote and its acknowledgements, so it must not count
+//! towards any quorum:
 //!
 //! 1. It responds to every Raft request with [`RaftReply::LogLost`].
-//! 2. The leader removes it from the membership. That needs a quorum without it.
-//! 3. The leader sends [`RaftRequest::Readmit`] with the entry of the removal, and adds it as a
-//!    learner.
-//! 4. It neither votes nor campaigns until its log contains that entry.
+//! 2. The leader removes it from the membership, which requires a quorum of the other voters.
+//! 3. The leader sends [`RaftRequest::Readmit`] with the id of the removal entry, and adds the
+//!    master as a learner.
+//! 4. The master neither votes nor campaigns until its log contains that entry.
 //!
-//! A new leader that finds the sequence interrupted starts again at step 2.
+//! If the sequence is interrupted, the next leader restarts it at step 2.
 
 use super::disk::Disk;
 use super::network::{PeerFuture, PeerLink, RaftReply, RaftRequest};
@@ -20,10 +20,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Longest wait for the response to a readmission.
+/// Timeout for a readmission request.
 const READMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The response of a master that must not pass `request` to Raft; `None` if it may.
+/// Returns the response to a request that must not reach Raft, or `None` if Raft may handle it.
 pub(super) async fn intercept(disk: &Arc<Disk>, request: &RaftRequest) -> Option<RaftReply> {
     let watermark = disk.watermark();
     let term = match request {
@@ -53,7 +53,7 @@ async fn readmitted(disk: &Arc<Disk>, removal: LogId) -> RaftReply {
     }
 }
 
-/// A link to the other masters that remembers which of them have lost their logs.
+/// A peer link that tracks which masters have reported a lost log.
 pub(super) struct WatchedLink {
     link: Arc<dyn PeerLink>,
     lost: Mutex<BTreeSet<NodeId>>,

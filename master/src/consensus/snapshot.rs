@@ -1,8 +1,9 @@
-//! Snapshots as plain files. This module owns the directory `snapshots/` and never changes the log.
+//! Stores snapshots as plain files. This module owns the directory `snapshots/` and never modifies
+//! the log.
 //!
-//! A snapshot is written to a temporary file, synced and renamed, and then its directory is synced:
-//! a file whose name ends in `.cbor` is complete. The two newest are kept, in case the newest is
-//! unreadable; the log is purged only up to the older one.
+//! A snapshot is written to a temporary file, synced and renamed, and then its directory is synced,
+//! so any file with the `.cbor` suffix is complete. The two newest snapshots are retained in case
+//! the newest is unreadable, and the log is only purged up to the older of the two.
 
 use super::disk::{create_dir, sync_dir};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -19,12 +20,12 @@ use thiserror::Error;
 
 /// File format version. bramble reads this version and all earlier ones.
 const SNAPSHOT_FORMAT: u32 = 1;
-/// How many snapshots are kept, including the newest.
+/// Number of retained snapshots, including the newest.
 const SNAPSHOTS_RETAINED: usize = 2;
 const SUFFIX: &str = ".cbor";
 const UNFINISHED_SUFFIX: &str = ".unfinished";
 const RECEIVED_FILE: &str = "received.unfinished";
-/// Digits of an index in a file name: names have the order of the indexes.
+/// Width of the zero-padded index in a file name, so that names sort by index.
 const INDEX_DIGITS: usize = 20;
 
 #[derive(Debug, Error)]
@@ -50,7 +51,7 @@ pub enum SnapshotError {
     Digest,
 }
 
-/// The state after one log entry.
+/// The state as of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Contents {
     pub last_applied: Option<LogId>,
@@ -65,7 +66,8 @@ struct Envelope {
     contents: Octets,
 }
 
-/// Bytes that serialise as a byte string, not as a list of numbers, which is twice as long.
+/// Bytes that serialize as a byte string instead of a list of numbers, which would be twice as
+/// large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Octets(pub Vec<u8>);
 
@@ -108,7 +110,7 @@ impl<'de> Visitor<'de> for OctetsVisitor {
 }
 
 impl Contents {
-    /// The bytes of a snapshot file.
+    /// Encodes the contents as a snapshot file.
     pub fn encode(&self) -> Result<Vec<u8>, SnapshotError> {
         let contents = codec::to_bytes(self).map_err(SnapshotError::Encode)?;
         let sha256 = Octets(Sha256::digest(&contents).to_vec());
@@ -116,7 +118,7 @@ impl Contents {
         codec::to_bytes(&envelope).map_err(SnapshotError::Encode)
     }
 
-    /// Decode the bytes of a snapshot file.
+    /// Decodes a snapshot file.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let decode = |source| SnapshotError::Decode { bytes: bytes.len(), source };
         let envelope: Envelope = codec::from_bytes(bytes).map_err(decode)?;
@@ -129,7 +131,7 @@ impl Contents {
         codec::from_bytes(&envelope.contents.0).map_err(decode)
     }
 
-    /// The metadata of the snapshot for openraft.
+    /// Returns the snapshot's metadata for openraft.
     pub fn meta(&self) -> SnapshotMeta {
         let snapshot_id = match self.last_applied {
             Some(id) => format!("{}-{:016x}-{}", id.leader_id.term, id.leader_id.node_id, id.index),
@@ -157,7 +159,7 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Open the directory, remove unfinished files, and read the newest readable snapshot.
+    /// Opens the directory, removes unfinished files and loads the newest readable snapshot.
     pub fn open(dir: &Path) -> Result<(Self, Option<Contents>), SnapshotError> {
         create_dir(dir).map_err(file_error("create", dir))?;
         let mut files = Vec::new();
@@ -195,13 +197,13 @@ impl Snapshots {
         Ok((Self { dir: dir.to_path_buf(), retained: kept }, newest))
     }
 
-    /// Store `bytes`, the encoded contents for `meta`, as the newest snapshot.
+    /// Stores `bytes`, the encoded contents for `meta`, as the newest snapshot.
     ///
-    /// Does nothing if there is a newer one.
+    /// Does nothing if a newer snapshot exists.
     pub fn write(&self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), SnapshotError> {
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        // Locked until the end: a snapshot from this master and a received one must not be written
-        // at the same time.
+        // Hold the lock throughout, so that a local snapshot and a received snapshot are never
+        // written concurrently.
         let mut kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.files.last().is_some_and(|(newest, _)| *newest > index) {
             return Ok(());
@@ -223,7 +225,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// The newest snapshot and its file.
+    /// Returns the metadata and path of the newest snapshot.
     pub fn newest(&self) -> Option<(SnapshotMeta, PathBuf)> {
         let kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
         Some((kept.newest.clone()?, kept.files.last()?.1.clone()))
@@ -235,9 +237,9 @@ impl Snapshots {
         (kept.files.len() == SNAPSHOTS_RETAINED).then(|| kept.files[0].0)
     }
 
-    /// Create the file for a snapshot that is being received.
+    /// Creates the file for an incoming snapshot.
     ///
-    /// The file of an earlier, incomplete transfer is removed first, so that two streams cannot
+    /// Any file from an earlier, incomplete transfer is removed first, so that two streams cannot
     /// mix.
     pub fn create_received(&self) -> Result<File, SnapshotError> {
         let path = self.dir.join(RECEIVED_FILE);
@@ -252,7 +254,7 @@ impl Snapshots {
         file.map_err(file_error("create", &path))
     }
 
-    /// Remove the file of a snapshot that was received and installed.
+    /// Removes the file of a received snapshot after it has been installed.
     pub fn remove_received(&self) -> Result<(), SnapshotError> {
         let path = self.dir.join(RECEIVED_FILE);
         fs::remove_file(&path).map_err(file_error("remove", &path))
@@ -263,7 +265,8 @@ fn load(path: &Path) -> Result<Contents, SnapshotError> {
     Contents::decode(&fs::read(path).map_err(file_error("read", path))?)
 }
 
-/// Rename an unreadable snapshot, so that the next start ignores it and an operator can examine it.
+/// Renames an unreadable snapshot, so that the next startup ignores it and an operator can inspect
+/// it.
 fn set_aside(path: &Path) -> Result<(), SnapshotError> {
     let mut aside = path.as_os_str().to_owned();
     aside.push(".unreadable");

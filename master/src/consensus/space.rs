@@ -1,8 +1,8 @@
-//! Decides which writes a full disk still accepts.
+//! Decides which writes are still allowed when the disk is full.
 //!
-//! openraft stops for good at the first write error, so a full disk must be noticed before openraft
-//! gets an entry. Then only the proposal fails, and the master continues once there is space.
-//! Stopping and removing apps draws on the log's [`Reserve`].
+//! openraft stops permanently at the first write error, so a full disk must be detected before an
+//! entry reaches it. That way only the proposal fails, and the master resumes once space is
+//! available. Stopping and removing apps can use the log's [`Reserve`].
 
 use bramble_core::command::DiskPriority;
 use bramble_host::Reserve;
@@ -27,7 +27,7 @@ pub(super) enum SpaceError {
     Query { dir: PathBuf, errno: Errno },
 }
 
-/// The disk of one log.
+/// Free space checks for the disk that holds a log.
 #[derive(Clone)]
 pub(super) struct DiskSpace {
     pub dir: PathBuf,
@@ -37,7 +37,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Checks that a write of this priority has room.
+    /// Checks that there is enough space for a write of this priority.
     #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
     pub fn check(&self, priority: DiskPriority) -> Result<(), SpaceError> {
         let dir = || self.dir.clone();

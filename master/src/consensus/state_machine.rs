@@ -1,5 +1,5 @@
-//! openraft's state machine: the only caller of `core::machine::apply`, the only writer of the
-//! store. Only snapshots are stored; later entries are applied again at the next start.
+//! openraft's state machine. It is the only caller of `core::state_machine::apply` and the only
+//! writer of the store. Only snapshots are persisted; later entries are replayed at startup.
 
 use super::blocking::{self, SnapshotFile};
 use super::snapshot::{Contents, SnapshotError, Snapshots};
@@ -17,10 +17,11 @@ use std::io::SeekFrom;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
-/// The signature of `core::machine::apply`.
+/// The signature of `core::state_machine::apply`.
 pub(super) type Apply = fn(&mut State, &command::Entry) -> Result<Vec<Event>, Rejection>;
 
-/// A handle to the state machine; clones share the position. Only one raft at a time uses it.
+/// A handle to the state machine. Clones share the position, and only one Raft instance uses it at
+/// a time.
 #[derive(Clone)]
 pub(super) struct StateMachine {
     store: Arc<Store>,
@@ -37,7 +38,7 @@ pub(super) struct Position {
 }
 
 impl StateMachine {
-    /// Continue from the position of the snapshot from which `store` was loaded.
+    /// Creates a state machine at the position of the snapshot that `store` was loaded from.
     pub fn new(
         store: Arc<Store>,
         snapshots: Arc<Snapshots>,
@@ -47,8 +48,8 @@ impl StateMachine {
         Self { store, snapshots, apply, position: Arc::new(Mutex::new(position)) }
     }
 
-    /// A state and its position that match, even while entries are applied: the position is read
-    /// first, and corrected with the index in the state if that is ahead.
+    /// Returns the state with a matching position, even while entries are being applied. The
+    /// position is read first, and then advanced to the state's index if the state is ahead.
     pub fn contents(&self) -> Contents {
         let Position { last_applied, membership } = self.position().clone();
         let state = self.store.read(State::clone);
@@ -61,10 +62,10 @@ impl StateMachine {
         self.position.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Apply the commands of one entry as one change of the store.
+    /// Applies the commands of an entry to the store atomically.
     ///
-    /// A reader that waits for this index must see all commands of the entry. A rejected or an
-    /// empty entry also advances the index.
+    /// A reader that waits for this index must see all of the entry's commands. Rejected and empty
+    /// entries also advance the index.
     fn apply_batch(&self, index: u64, batch: Batch) -> Outcomes {
         self.store.write(|state| {
             let mut all = Vec::new();
@@ -115,8 +116,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        // No entry is applied while this runs; with the copy, encoding and writing can continue
-        // while later entries are applied.
+        // No entries are applied during this call. The copy lets the snapshot be encoded and
+        // written while later entries are applied.
         let contents = self.contents();
         Builder {
             meta: contents.meta(),
@@ -170,7 +171,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes one snapshot while further entries are applied.
+/// Writes a snapshot in the background while later entries are applied.
 pub(super) struct Builder {
     meta: SnapshotMeta,
     contents: Option<Contents>,

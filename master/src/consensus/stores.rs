@@ -27,8 +27,8 @@ pub(super) struct Stores {
     pub machine: StateMachine,
 }
 
-/// Opens the stores. With a watermark file, damaged ones are replaced by empty ones that are marked
-/// as lost; without one, damage is an error.
+/// Opens the stores. With a watermark file, damaged stores are replaced with empty stores that are
+/// marked as lost. Without a watermark file, damage is an error.
 pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, ConsensusError> {
     let Some(path) = &config.watermark else { return open_verified(config, apply, None) };
     let opened = config.space().reserve.create(|| WatermarkFile::open::<Watermark>(path));
@@ -40,9 +40,9 @@ pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, Con
                 let cause = std::iter::successors(Some(&error as &dyn Error), |&e| e.source());
                 let reason = cause.last().map(ToString::to_string);
                 let lost = Watermark { lost: reason, ..Watermark::default() };
-                // The previous damaged log makes room for this one.
+                // Only the most recent damaged log is retained.
                 let _absent = std::fs::remove_dir_all(config.dir.join(DAMAGED_DIR));
-                // Written to both slots, because nothing else shows that the log was lost.
+                // Write both slots, because this is the only record that the log was lost.
                 let marked = file.write(&lost).and_then(|()| file.write(&lost));
                 marked.and_then(|()| file.sync()).map_err(io_error(path))?;
                 start_empty(config, apply, lost)?
@@ -54,7 +54,8 @@ pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, Con
     Ok(stores)
 }
 
-/// sled's settings and its own snapshots can be rebuilt from its log, if a watermark verifies the result.
+/// Opens the stores. If sled's settings or its own snapshots are damaged, rebuilds them from sled's
+/// log, provided that there is a watermark to verify the result against.
 fn open_or_rebuild(
     config: &ConsensusConfig,
     apply: Apply,

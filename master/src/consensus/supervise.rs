@@ -1,7 +1,7 @@
 //! Supervises Raft: publishes leadership changes and failures, and triggers snapshots and log
 //! purges.
 //!
-//! This module also tells the cluster clock whether to use this master's time or the leader's. It
+//! This module also switches the cluster clock between this master's time and the leader's. It
 //! never changes the state.
 
 use super::snapshot::Snapshots;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// Log bytes after which a snapshot is taken even if there are too few entries for one.
+/// Number of appended bytes that triggers a snapshot, regardless of the number of entries.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A leader that gets no acknowledgement from a quorum for this many milliseconds stops acting as
@@ -46,7 +46,8 @@ pub(super) struct Supervisor {
 /// State carried between iterations of the supervisor loop.
 #[derive(Default)]
 struct SupervisorState {
-    /// The term in which this master leads, and the log index that its store must reach first.
+    /// The term in which this master is the leader, and the log index that its store must reach
+    /// before it acts as the leader.
     own_term: Option<(u64, Option<u64>)>,
     /// Position and log bytes at the last requested snapshot.
     snapshot_requested: Option<LogId>,
@@ -55,7 +56,7 @@ struct SupervisorState {
 }
 
 impl Supervisor {
-    /// Run until raft stops.
+    /// Runs until Raft stops.
     pub async fn run(self) {
         let mut metrics = self.raft.metrics();
         let mut memory = SupervisorState::default();
@@ -66,13 +67,13 @@ impl Supervisor {
                 return;
             }
             let now = memory.leadership(&seen);
-            // The clock is set first: once others see that this master leads, they may use its
-            // time.
+            // Set the clock first, because other modules may use its time as soon as they see that
+            // this master is the leader.
             self.set_clock(&seen, &now);
             self.publish(now);
             self.compact(&seen, &mut memory).await;
             if metrics.changed().await.is_err() {
-                // When raft stops, its last metrics contain the reason; without a reason it
+                // Raft's final metrics contain the reason why it stopped. If there is no reason, it
                 // panicked.
                 let fatal = metrics.borrow().running_state.clone().err();
                 self.stopped(fatal.as_ref());
@@ -133,8 +134,8 @@ impl Supervisor {
                     let _ = self.raft.trigger().snapshot().await;
                 }
                 Err(error) => {
-                    // Tried again with a later entry: a snapshot can wait, but a failed one stops
-                    // raft.
+                    // Retry on a later entry. A snapshot can wait, whereas a failed snapshot stops
+                    // Raft.
                     tracing::debug!(
                         error = &error as &dyn std::error::Error,
                         "not enough disk space, postponing raft snapshot"
@@ -150,7 +151,7 @@ impl Supervisor {
 
     fn snapshot_is_due(&self, seen: &Metrics, memory: &SupervisorState) -> bool {
         let Some(applied) = seen.last_applied else { return false };
-        // A snapshot is under way, or has just been installed.
+        // A snapshot is in progress or has just been installed.
         if memory.snapshot_requested > seen.snapshot || Some(applied) <= seen.snapshot {
             return false;
         }

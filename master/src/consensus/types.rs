@@ -10,17 +10,17 @@ use bramble_core::model::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// openraft's small, copyable id of a node: the first 8 bytes of its key hash.
+/// openraft's small, copyable node id: the first 8 bytes of the node's key hash.
 ///
-/// 64 bits of a hash do not collide by chance among the few masters of a cluster, and [`Peer`]
-/// contains the full id, with which a peer is authenticated.
+/// A 64-bit hash does not collide by chance among the few masters of a cluster. Peers are
+/// authenticated by their full id, which is stored in [`Peer`].
 pub type RaftId = u64;
 
 /// The number of hex digits of a node id that are used for its [`RaftId`].
 const RAFT_ID_HEX_DIGITS: usize = 16;
 
 openraft::declare_raft_types!(
-    /// The parameters of our Raft.
+    /// bramble's openraft type configuration.
     pub TypeConfig:
         D = Batch,
         R = Outcomes,
@@ -39,7 +39,7 @@ pub(super) type StorageError = openraft::StorageError<RaftId>;
 pub(super) type StorageIoError = openraft::StorageIOError<RaftId>;
 pub(super) type Metrics = openraft::RaftMetrics<RaftId, Peer>;
 
-/// A member as it is stored in the membership: its key, never an address.
+/// A member as stored in the Raft membership. It is identified by its key, never by an address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     pub id: NodeId,
@@ -52,7 +52,7 @@ impl Default for Peer {
     }
 }
 
-/// One proposed command with the time from its leader.
+/// A proposed command with the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     pub now: Time,
@@ -62,10 +62,10 @@ pub struct Proposal {
     pub requester: Option<Arc<Requester>>,
 }
 
-/// One log entry: the commands that waited while the previous entry was written.
+/// A log entry: the commands that were queued while the previous entry was being written.
 ///
-/// openraft 0.9 writes one entry after the other, and waits for the disk each time; commands that
-/// wait together must share an entry to share an fsync.
+/// openraft 0.9 writes entries one at a time and waits for the disk after each, so commands can
+/// only share an fsync by sharing an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Batch(pub Vec<Proposal>);
@@ -76,10 +76,10 @@ pub struct Batch(pub Vec<Proposal>);
 #[serde(transparent)]
 pub struct Outcomes(pub Vec<Result<Vec<Event>, Rejection>>);
 
-/// Derive the Raft id of a node.
+/// Derives a node's Raft id.
 ///
 /// # Errors
-/// [`ConsensusError::NodeIdMalformed`] if `node` is not a hash in lower-case hex.
+/// [`ConsensusError::NodeIdMalformed`] if `node` is not a hex-encoded hash.
 pub fn raft_id(node: &NodeId) -> Result<RaftId, ConsensusError> {
     let malformed = || ConsensusError::NodeIdMalformed(node.clone());
     let digits = node.as_str().get(..RAFT_ID_HEX_DIGITS).ok_or_else(malformed)?;

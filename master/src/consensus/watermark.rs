@@ -20,13 +20,14 @@ pub(super) struct Watermark {
     pub checksum: u64,
     /// Why the log was set aside. Set until the leader has removed this master from Raft.
     pub lost: Option<String>,
-    /// The entry that removed it. The master must not vote before it has this entry: until then a
-    /// candidate could count it towards a quorum of the old membership.
+    /// The entry that removed this master from Raft. The master must not vote until it has this
+    /// entry, because a candidate could count the vote towards a quorum of the old membership.
     pub floor: Option<LogId>,
 }
 
 impl Watermark {
-    /// Whether the master has forgotten votes or acknowledgements that may still count.
+    /// Returns whether the master has lost votes or acknowledgements that other masters may still
+    /// rely on.
     pub fn is_recovering(&self) -> bool {
         self.lost.is_some() || self.last < self.floor
     }
@@ -45,7 +46,7 @@ pub enum Damage {
     VoteLost,
 }
 
-/// The index after `id`.
+/// Returns the index after `id`.
 pub(super) fn next_index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }

@@ -1,5 +1,5 @@
-//! Adjusts Raft's membership to the cluster's masters, with the rules of `core::autopilot`. Only
-//! this module changes the membership.
+//! Reconciles the Raft membership with the cluster's masters, using the rules in `core::autopilot`.
+//! Only this module changes the membership.
 
 use super::Control;
 use crate::raft_members::Member;
@@ -17,7 +17,7 @@ const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of entries by which a learner may lag to be promoted to voter.
 const LAG_MAX: u64 = 100;
 
-/// Adjust the membership until `stop`.
+/// Adjusts the membership until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let since = Instant::now();
@@ -51,7 +51,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     }
 }
 
-/// Masters that the cluster has admitted.
+/// Returns the masters that the cluster has admitted.
 fn masters(control: &Control) -> BTreeSet<NodeId> {
     control.store.read(|state| {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
@@ -74,7 +74,8 @@ fn observe_masters(
         let member = members.get(id);
         let silent = control.contacts.last_contact(id).unwrap_or(since).max(since).elapsed();
         let near = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
-        // A leader without the key could neither admit a node nor give a task its secrets.
+        // Voters need the data key: a leader without it could neither admit nodes nor deliver
+        // secrets to tasks.
         let able = near && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.own => Liveness::Ready,
@@ -85,7 +86,7 @@ fn observe_masters(
             () => Liveness::Unsure,
         };
         let standing = member.map_or(RaftRole::NonMember, |m| m.raft_role);
-        // A master that has lost its log leaves Raft, and is then added as a new one.
+        // A master that has lost its log is removed from Raft and then added again as a new member.
         let leaves = member.is_some() && lost_logs.contains(id);
         MasterStatus {
             id: id.clone(),

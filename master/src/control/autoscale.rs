@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Scale apps until `stop`.
+/// Scales apps until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let (mut before, mut pasts) = (Vec::new(), BTreeMap::new());

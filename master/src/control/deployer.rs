@@ -1,4 +1,4 @@
-//! The deployer: only this loop changes the goals of instances and the step of a deployment.
+//! The deployer loop. It is the only loop that changes instance goals and advances deployments.
 
 use super::{Control, RETRY_MS, sleep_or_never};
 use bramble_core::command::Command;
@@ -12,17 +12,18 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// Largest number of commands that are proposed at the same time.
+/// Maximum number of concurrent proposals.
 const CONCURRENT_PROPOSALS_MAX: usize = 64;
 
-/// Milliseconds before a new leader rolls back deployments or stops tasks because of a deadline.
-/// Status updates that agents could not send without a leader must arrive first.
+/// Grace period in milliseconds before a new leader enforces deadlines by rolling back deployments
+/// or stopping tasks. It lets agents deliver the status updates that they could not send while
+/// there was no leader.
 const NEW_LEADER_GRACE_MS: u64 = 10_000;
 
 /// How long this leader must have seen an agent as unreachable before its leases count as expired.
 const LEASE_EXPIRY: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS);
 
-/// Random ids from the running leader, which `core` gets as a parameter.
+/// Generates random ids on the leader. `core` takes its id source as a parameter.
 struct RandomIds;
 
 impl IdSource for RandomIds {
@@ -129,7 +130,7 @@ fn reconcile(control: &Control, judges_from: Instant, away: &mut UnreachableSinc
         let deadlines =
             [deploy::next_deadline(state), deploy::next_stuck(state), deploy::next_expiry(state)];
         let deadline = deadlines.into_iter().flatten().min().map(|deadline| {
-            // A past deadline without any action must not make this loop run all the time.
+            // An expired deadline that triggers no action must not make this loop spin.
             let left = if deadline > now { deadline.since_ms(now) } else { RETRY_MS };
             Duration::from_millis(left).max(until_judging)
         });
@@ -150,8 +151,8 @@ async fn propose_all(
     control: &Control,
     commands: Vec<Command>,
 ) -> Result<(), crate::propose::ProposeError> {
-    // Propose in order, but without waiting for each one: commands that are proposed together share
-    // one write to disk. Otherwise a thousand new apps would need a thousand writes.
+    // Propose in order but concurrently, so that the commands share a disk write. Otherwise a
+    // thousand new apps would need a thousand writes.
     let proposals = commands.into_iter().map(|command| {
         tracing::debug!(?command, "proposing deployment command");
         control.propose.propose(command)

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
 pub struct LoopDiagnostics {
-    /// The results of the last placement for apps that still wait; `/v2/queue` reads them.
+    /// Results of the last scheduling pass for apps that are still pending. Read by `/v2/queue`.
     refusals: Mutex<BTreeMap<AppId, QueueEntry>>,
     metric_errors: Mutex<BTreeMap<AppId, String>>,
 }
@@ -24,7 +24,7 @@ impl AppDiagnostics for LoopDiagnostics {
 }
 
 impl LoopDiagnostics {
-    /// Store the refusals of this pass; apps that no longer wait are removed.
+    /// Records the declined offers of this pass, and drops apps that are no longer pending.
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fresh: BTreeMap<AppId, QueueEntry> = BTreeMap::new();

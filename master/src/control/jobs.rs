@@ -1,4 +1,5 @@
-//! Starts the runs of jobs that are due, and stops those that take too long. `core::jobs` decides.
+//! Starts job runs that are due and stops runs that exceed their time limit, as decided by
+//! `core::jobs`.
 
 use super::{Control, RETRY_MS, sleep_or_never};
 use bramble_core::jobs;
@@ -10,7 +11,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum interval between passes, so that clock adjustments are noticed.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
-/// Start and stop runs until `stop`.
+/// Starts and stops runs until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     loop {
@@ -35,7 +36,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     }
                 }
                 if had && !failed {
-                    // There may be more of them.
+                    // More runs may be due.
                     continue;
                 }
                 let next = look.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));

@@ -1,4 +1,4 @@
-//! Raises the cluster's feature level once every master supports a higher one: see `core::level`.
+//! Raises the cluster's feature level once every master supports a higher level. See `core::level`.
 
 use super::Control;
 use bramble_core::command::Command;

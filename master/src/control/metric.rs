@@ -79,7 +79,7 @@ async fn get(url: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// The sum of all series of a metric.
+/// Returns the sum of all series of a metric.
 fn value(text: &str, name: &str) -> Result<f64, String> {
     let series = text.lines().filter_map(|line| {
         let rest = line.trim().strip_prefix(name)?;

@@ -1,6 +1,6 @@
-//! The leader's loops. Each one is level-triggered: a notification only starts a new pass over the
-//! state, so a new leader needs no hand-over, and a missed notification does no harm once the next
-//! one arrives.
+//! The leader's control loops. Each loop is level-triggered: a notification only starts a new pass
+//! over the state. A new leader therefore needs no handover, and the next notification makes up for
+//! any that was missed.
 
 mod autopilot;
 mod autoscale;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The data that the loops share.
+/// State shared by the control loops.
 #[derive(Clone)]
 pub struct Control {
     pub store: Arc<Store>,
@@ -34,9 +34,9 @@ pub struct Control {
     pub view: Arc<LoopDiagnostics>,
     /// Used to query agents for the resource usage of apps.
     pub streams: Arc<dyn OpenStream>,
-    /// Whether tasks move onto agents that arrived recently, only to balance the load.
+    /// Whether to rebalance tasks onto recently joined agents.
     pub rebalance: bool,
-    /// This master.
+    /// This master's id.
     pub own: NodeId,
     pub membership: Arc<dyn Membership>,
     pub contacts: Arc<dyn PeerContacts>,
@@ -50,7 +50,7 @@ pub struct Control {
 /// Milliseconds before a loop retries a failed proposal, so that a full disk does not make it spin.
 const RETRY_MS: u64 = 500;
 
-/// Run every loop until `stop`.
+/// Runs all control loops until `stop` is cancelled.
 pub async fn run(control: Control, stop: CancellationToken) {
     tokio::join!(
         deployer::run(&control, &stop),
@@ -62,7 +62,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
     );
 }
 
-/// Sleep for `pause`, or for ever if there is none.
+/// Sleeps for `pause`, or forever if it is `None`.
 async fn sleep_or_never(pause: Option<Duration>) {
     match pause {
         Some(pause) => tokio::time::sleep(pause).await,

@@ -46,7 +46,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 struct SchedulePass {
     placement: Placement,
-    /// Resources of the instances placed, for the offer book.
+    /// Resources of the placed instances, to deduct from the offer book.
     needs: BTreeMap<InstanceId, Resources>,
     next_ms: Option<u64>,
 }
@@ -76,7 +76,8 @@ fn schedule(control: &Control, turn: u64) -> SchedulePass {
     })
 }
 
-/// Commit the decisions. Returns a pause if another pass at once would only repeat a failure.
+/// Commits the placements. Returns a retry delay if another pass right away would fail in the same
+/// way.
 async fn assign(
     control: &Control,
     decisions: Vec<InstancePlacement>,

@@ -1,5 +1,5 @@
-//! The connection under a session: closing it, and noticing that it was closed. This module does
-//! not handle frames.
+//! The connection underlying an agent session. This module closes it and detects when it closes,
+//! but does not handle frames.
 
 use super::DispatchError;
 use quinn::ConnectionError;
@@ -13,7 +13,8 @@ use std::sync::{
 #[derive(Clone)]
 pub(super) enum AgentLink {
     Link(quinn::Connection),
-    /// Ended only by this token: a simulation closes the streams itself.
+    /// A simulated connection. Closing it only cancels the token; the simulation closes the streams
+    /// itself.
     #[cfg(feature = "simulation")]
     Memory {
         ended: tokio_util::sync::CancellationToken,
@@ -22,7 +23,7 @@ pub(super) enum AgentLink {
 }
 
 impl AgentLink {
-    /// Close the connection for both sides.
+    /// Closes the connection in both directions.
     pub fn close(&self, code: u32, reason: &str) {
         match self {
             AgentLink::Link(connection) => connection.close(code.into(), reason.as_bytes()),
@@ -31,7 +32,7 @@ impl AgentLink {
         }
     }
 
-    /// Return once either side has closed the connection.
+    /// Waits until either side closes the connection.
     pub async fn closed(&self) -> DispatchError {
         match self {
             AgentLink::Link(connection) => connection.closed().await.into(),
@@ -43,7 +44,7 @@ impl AgentLink {
         }
     }
 
-    /// Whether the other side closed the connection intentionally.
+    /// Returns whether the peer closed the connection intentionally.
     pub fn closed_by_peer(&self) -> bool {
         match self {
             AgentLink::Link(connection) => {
@@ -54,7 +55,7 @@ impl AgentLink {
         }
     }
 
-    /// The number of packets received so far.
+    /// Returns the number of packets received so far.
     pub fn packets(&self) -> u64 {
         match self {
             AgentLink::Link(connection) => connection.stats().udp_rx.datagrams,
@@ -63,7 +64,7 @@ impl AgentLink {
         }
     }
 
-    /// The connection for opening further streams; `None` in a simulation.
+    /// Returns the QUIC connection for opening more streams, or `None` in a simulation.
     pub fn connection(&self) -> Option<&quinn::Connection> {
         match self {
             AgentLink::Link(connection) => Some(connection),

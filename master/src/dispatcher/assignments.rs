@@ -7,8 +7,8 @@ use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;
 use std::collections::BTreeMap;
 
-/// The last set that was sent in a session. Only two values of a task can change, so only these are
-/// stored: whether it is to run, and the version, which changes with its size.
+/// The assignments last sent in a session. Only the two mutable properties of a task are stored:
+/// whether it should run, and its version, which changes when it is resized.
 #[derive(Default)]
 pub(super) struct SentAssignments {
     generation: Option<u64>,
@@ -16,7 +16,7 @@ pub(super) struct SentAssignments {
 }
 
 impl SentAssignments {
-    /// Forget everything: the next set is a complete one.
+    /// Clears the record, so that the next set is complete rather than a diff.
     pub(super) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -88,9 +88,8 @@ impl SentAssignments {
     }
 }
 
-/// The values of all secrets that tasks of a set use. Secrets that are missing or cannot be
-/// decrypted are left out: then the agent reports that for the task, and does not start it with an
-/// empty value.
+/// Decrypts the secrets that the tasks in `put` use. Missing or undecryptable secrets are omitted,
+/// so that the agent reports an error for the task instead of starting it with an empty value.
 fn secrets(state: &State, put: &[Assignment], vault: &Vault) -> BTreeMap<String, Secret> {
     let mut values = BTreeMap::new();
     let running = put.iter().filter(|assignment| assignment.run);

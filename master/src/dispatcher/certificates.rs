@@ -13,7 +13,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 
-/// Age in milliseconds after which a certificate is replaced, half the time for which it is valid.
+/// Age in milliseconds at which a certificate is renewed: half of its validity period.
 const RENEW_AFTER_MS: u64 = 400 * 24 * 3600 * 1000;
 
 #[derive(Debug, Error)]
@@ -28,10 +28,10 @@ enum CertificateError {
     NoSecret(String),
 }
 
-/// Where a certificate is from.
+/// The source of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The secret that an app names.
+    /// A secret that an app references.
     Secret(String),
     /// An ACME server.
     Acme,
@@ -63,7 +63,8 @@ struct Issued {
     certificate: Secret,
 }
 
-/// Each host with the secret of its certificate, and the versions of all secrets that matter.
+/// The inputs of the certificates: each host with its certificate's secret, and the versions of all
+/// relevant secrets.
 #[derive(Default, PartialEq, Eq)]
 struct Sources {
     hosts: BTreeMap<String, Option<String>>,
@@ -102,7 +103,7 @@ impl Certificates {
         self.current.subscribe()
     }
 
-    /// The certificates of all hosts in a table.
+    /// Returns the certificates for all hosts in a service table.
     pub(super) async fn of(
         &self,
         dispatcher: &Dispatcher,
@@ -147,7 +148,8 @@ impl Certificates {
 }
 
 impl CertificateCache {
-    /// The certificate of a host, from the secret that its app names, if any.
+    /// Returns a host's certificate from its app's secret, or from ACME if the app specifies no
+    /// secret. Falls back to the cluster's HTTPS CA.
     async fn certificate(
         &mut self,
         dispatcher: &Dispatcher,

@@ -5,7 +5,8 @@ use bramble_core::model::{AgentId, NodeId};
 use bramble_protocol::message::NodeObservation;
 use std::net::SocketAddr;
 
-/// The holders of an image that have a session, for the requesting agent.
+/// Returns the connected nodes that have an image, with addresses that the requesting agent can
+/// use.
 pub(super) fn of(
     dispatcher: &Dispatcher,
     asking: &AgentId,
@@ -35,7 +36,7 @@ pub(super) fn of(
     })
 }
 
-/// Convert a mapped IPv4 address, as a socket for both families reports it, to plain IPv4.
+/// Converts an IPv4-mapped address from a dual-stack socket to plain IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }

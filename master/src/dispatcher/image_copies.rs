@@ -1,4 +1,5 @@
-//! Keeps each loaded image that is in use on two nodes, because no registry has it.
+//! Replicates each loaded image that is in use to a second node, because such images cannot be
+//! pulled from a registry.
 
 use super::Dispatcher;
 use crate::streams::{OpenStream, StreamError};
@@ -11,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(5);
-/// Pause before an agent that failed to fetch an image is asked again.
+/// Delay before retrying an agent that failed to fetch an image.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Dispatcher {
-    /// Copies one image at a time, until `stop`.
+    /// Copies images one at a time until `stop` is cancelled.
     pub async fn copy_images(self: Arc<Self>, stop: CancellationToken) {
         let mut failures = BTreeMap::new();
         let passes = async {
@@ -30,7 +31,8 @@ impl Dispatcher {
         stop.run_until_cancelled(passes).await;
     }
 
-    /// Returns the images that still have one copy, with the last error.
+    /// Copies under-replicated images. Returns the images that still have a single copy, each with
+    /// its last error.
     async fn copy_pass(
         &self,
         failures: &mut BTreeMap<(String, AgentId), (Instant, String)>,
@@ -71,7 +73,7 @@ impl Dispatcher {
     }
 }
 
-/// The loaded images that apps or jobs use, with their digests.
+/// Returns the loaded images that apps or jobs use, with their digests.
 fn loaded_images(state: &State, agents: usize) -> Vec<(String, Vec<String>)> {
     if agents < 2 || state.image_names.is_empty() {
         return Vec::new();

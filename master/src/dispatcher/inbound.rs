@@ -9,11 +9,12 @@ use bramble_protocol::message::{StatusKey, ToAgent, ToMaster};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
-/// Frames read ahead while earlier ones are being committed. Their statuses share one commit,
-/// because one commit each would fall behind when hundreds of tasks start or exit.
+/// Maximum number of frames read ahead while earlier frames are being committed. Their statuses
+/// share one commit, because a commit per frame would fall behind when hundreds of tasks start or
+/// exit.
 const FRAMES_AHEAD_MAX: usize = 64;
 
-/// Read the agent's frames until it closes its side.
+/// Reads the agent's frames until the agent closes the stream.
 pub(super) async fn listen(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
@@ -108,7 +109,7 @@ async fn handle_frame(
             dispatcher.propose.propose(Command::ForgetVolumes { agent_id, ids }).await?;
         }
         ToMaster::Renew { asked_ms } => {
-            // A request that already waits has the same effect.
+            // If the queue is full, the pending request has the same effect.
             let _ = asks.try_send(asked_ms);
         }
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Mutex, mpsc};
 
-/// Proofs for all agents: requests that arrive during one proof share the next.
+/// Confirms leadership on behalf of all agents. Requests that arrive during a confirmation share
+/// the next confirmation.
 pub(super) struct Prover {
     proof: Arc<dyn LeadershipProof>,
     begun: AtomicU64,
@@ -31,7 +32,8 @@ impl Prover {
         Self { proof, begun: AtomicU64::new(0), last: Mutex::default() }
     }
 
-    /// Whether a proof that began after this call shows that this master leads.
+    /// Returns whether this master is the leader, according to a confirmation that started after
+    /// this call.
     pub(super) async fn prove(&self) -> bool {
         let asked = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
@@ -166,7 +168,7 @@ mod tests {
         while counted.proofs.load(Ordering::SeqCst) < 1 {
             tokio::task::yield_now().await;
         }
-        // These requests came during the first proof, so its result is not valid for them.
+        // These requests arrive during the first confirmation, so its result is not valid for them.
         let others: Vec<_> = (0..10).map(|_| ask()).collect();
         for _ in 0..100 {
             tokio::task::yield_now().await;

@@ -29,7 +29,7 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(2_250);
 const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long an agent is not probed again after a node has reached it.
 const PROBE_TTL: Duration = Duration::from_secs(5);
-/// An election shows that the previous leader has been silent for this long already.
+/// Minimum time for which the previous leader must have been silent before an election.
 const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 
 /// The liveness state of one agent.
@@ -37,9 +37,9 @@ const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 struct AgentLiveness {
     /// The last contact with the agent, or when it was first found missing.
     last_contact: Instant,
-    /// The number of packets that its session had received then.
+    /// The session's received packet count at `last_contact`.
     packets: u64,
-    /// Since when the agent has no session.
+    /// When the agent's session ended, or `None` while it has a session.
     disconnected_at: Option<Instant>,
     /// The agent is not probed before this time.
     next_probe_at: Option<Instant>,
@@ -47,7 +47,7 @@ struct AgentLiveness {
 }
 
 impl Dispatcher {
-    /// Watch the agents until `stop`; only the leader does this.
+    /// Monitors the agents until `stop` is cancelled. Runs only on the leader.
     pub async fn watch(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
         let mut sessions = self.changed.subscribe();
         let mut watched: BTreeMap<AgentId, AgentLiveness> = BTreeMap::new();
@@ -85,7 +85,7 @@ impl Dispatcher {
                     (agent_id, verdict)
                 });
             }
-            // A master with only its own agent has nothing to check.
+            // A master whose only agent is local does not need to poll.
             let others = watched.keys().any(|id| !self.is_own(id));
             let next = others.then(|| now + POLL_INTERVAL);
             let next =
@@ -169,7 +169,8 @@ impl Dispatcher {
             }
             Reachability::Down => true,
             Reachability::Unconfirmed => {
-                // With no other nodes to ask, the probe returns immediately, so delay the next one.
+                // Without other nodes to help, the probe returns immediately, so delay the next
+                // probe.
                 of.next_probe_at = Some(Instant::now() + POLL_INTERVAL);
                 silent >= UNCONFIRMED_TIMEOUT
             }
@@ -244,7 +245,7 @@ impl Dispatcher {
     }
 }
 
-/// Agents that have had no session for longer than `timeout`.
+/// Returns the agents that have had no session for at least `timeout`.
 fn overdue(
     watched: &BTreeMap<AgentId, AgentLiveness>,
     timeout: Duration,
@@ -255,7 +256,7 @@ fn overdue(
     watched.iter().filter(|(_, of)| overdue(of)).map(|(id, _)| id.clone()).collect()
 }
 
-/// When the next agent without a session has to be checked, or will be overdue.
+/// Returns the next time at which a disconnected agent is due for a probe or times out.
 fn due(
     watched: &BTreeMap<AgentId, AgentLiveness>,
     timeout: Duration,

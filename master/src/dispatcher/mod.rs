@@ -1,8 +1,8 @@
 //! The dispatcher: the only module that communicates with agents.
 //!
-//! Each agent has one session: the master sends assignments as complete sets or differences; the
-//! agent sends statuses, which are acknowledged only once they are committed. Streams (logs, exec,
-//! images) for the API use the same connection.
+//! Each agent has one session. The master sends assignments as complete sets or diffs, and the
+//! agent sends status updates, which are acknowledged only after they are committed. The API's log,
+//! exec and image streams use the same connection.
 
 mod agent_link;
 mod assignments;
@@ -46,7 +46,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Codes with which the master closes a connection.
+/// QUIC close codes that the master sends.
 const CLOSE_REJECTED: u32 = 1;
 const CLOSE_REPLACED: u32 = 2;
 const CLOSE_NOT_LEADER: u32 = 3;
@@ -84,7 +84,7 @@ pub enum DispatchError {
     Propose(#[from] ProposeError),
 }
 
-/// Sessions by agent.
+/// Manages the sessions of all agents.
 pub struct Dispatcher {
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
@@ -105,15 +105,15 @@ pub struct Dispatcher {
     callers: Arc<Callers>,
     /// Issues new certificates for agents.
     authority: Option<Arc<Authority>>,
-    /// The links for checking silent agents, and for requests to masters that run no agent.
+    /// Links for probing silent agents, and for requests to masters that run no agent.
     links: Option<Arc<Links>>,
-    /// This master's node. Its agent needs no watching: it runs on the same node.
+    /// This master's node id. The local agent does not need to be monitored.
     own: Option<NodeId>,
     sessions: Mutex<BTreeMap<AgentId, Session>>,
     /// Agents that closed their last session intentionally.
     left: Mutex<BTreeSet<AgentId>>,
     next_session: AtomicU64,
-    /// Changes whenever a session has begun or ended, to notify the loops.
+    /// Incremented whenever a session starts or ends, to notify the loops.
     changed: watch::Sender<u64>,
 }
 
@@ -126,7 +126,7 @@ struct Session {
 }
 
 impl Session {
-    /// The number of packets received so far.
+    /// Returns the number of packets received so far.
     fn packets(&self) -> u64 {
         self.link.packets()
     }
@@ -168,7 +168,7 @@ impl Dispatcher {
         }
     }
 
-    /// Use the shared list of callers, and issue new certificates for agents.
+    /// Sets the CA that renews agent certificates, and the shared registry of incoming links.
     pub fn with_authority(mut self, authority: Arc<Authority>, callers: Arc<Callers>) -> Self {
         (self.authority, self.callers) = (Some(authority), callers);
         self
@@ -206,7 +206,7 @@ impl Dispatcher {
         self.acme_challenge.send_replace(None);
     }
 
-    /// The hosts of all routes, with their certificates.
+    /// Returns the certificates for the hosts of all routes.
     pub fn certificates(&self) -> &Certificates {
         &self.certificates
     }
@@ -241,7 +241,7 @@ impl Dispatcher {
         authority.certify(&node_id).map_err(|error| error.to_string())
     }
 
-    /// End the session of one agent.
+    /// Closes an agent's session with the given reason.
     pub fn end(&self, agent_id: &AgentId, dismissal: Dismissal) {
         if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.link.connection()) {
             dismissal.close(link);
@@ -256,8 +256,8 @@ impl Dispatcher {
     ) -> Result<(), DispatchError> {
         let (mut send, _receive) = connection.accept_bi().await?;
         frame::write_frame(&mut send, &self.not_leader_message(peer)).await?;
-        // The agent closes the connection once it has read this; if this side closed first, the
-        // message could be lost.
+        // Wait for the agent to read the message and disconnect. Closing first could lose the
+        // message.
         let _ = send.finish();
         connection.closed().await;
         Ok(())
@@ -269,7 +269,8 @@ impl Dispatcher {
         ToAgent::NotLeading { leader, masters: masters.unwrap_or_default() }
     }
 
-    /// Serve one agent's link until it ends. A newer session of the same agent ends the older one.
+    /// Serves an agent's link until it closes. A new session replaces the same agent's previous
+    /// session.
     pub async fn serve(&self, link: Link) {
         let line = AgentLink::Link(link.connection.clone());
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
@@ -317,7 +318,7 @@ impl Dispatcher {
         }
         match ended {
             Ok(()) => tracing::info!(%agent_id, "agent disconnected"),
-            // Treated like the loss of leadership: the agent reports everything again to the next
+            // Treat this like a loss of leadership: the agent resends everything to the next
             // leader.
             Err(DispatchError::Propose(error)) if !matches!(error, ProposeError::Rejected(_)) => {
                 tracing::info!(%agent_id, %error, "agent disconnected");
@@ -330,12 +331,13 @@ impl Dispatcher {
         self.remove_session(&agent_id, number);
     }
 
-    /// Another connected agent with the same name.
+    /// Returns another connected agent with the same name, if any.
     fn name_conflict(&self, agent: &Agent) -> Option<AgentId> {
-        // Read before the state: no thread may hold one of the two locks and wait for the other.
+        // Release the session lock before reading the state. Holding both locks could deadlock.
         let connected: BTreeSet<AgentId> = self.sessions().keys().cloned().collect();
         self.store.read(|state| {
-            // An agent that already has this name keeps it: the other one has to change.
+            // An agent that is already registered under this name keeps it, and the other agent
+            // must be renamed.
             if state.agents.get(&agent.id).is_some_and(|known| known.name == agent.name) {
                 return None;
             }
@@ -345,7 +347,7 @@ impl Dispatcher {
         })
     }
 
-    /// The agent id of a peer, if the membership lists the peer as an agent.
+    /// Returns the peer's agent id if the peer is a cluster member with an agent role.
     fn admitted(&self, peer: Option<&NodeId>) -> Result<AgentId, DispatchError> {
         let node_id = peer.ok_or(DispatchError::Unidentified)?;
         let role = self.store.read(|state| state.nodes.get(node_id).map(|node| node.role));
@@ -383,7 +385,7 @@ impl Dispatcher {
         self.changed.send_modify(|n| *n += 1);
     }
 
-    /// Drop an agent's session, because nothing arrives on it.
+    /// Drops the session of an agent that has stopped sending packets.
     fn drop_session(&self, agent_id: &AgentId) {
         let session = self.sessions().get(agent_id).map(|s| (s.number, s.link.clone()));
         if let Some((number, line)) = session {

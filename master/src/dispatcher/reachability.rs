@@ -15,7 +15,7 @@ const NEIGHBOURS_MAX: usize = 3;
 /// Timeout for an indirect probe. The probe itself takes about a second.
 const INDIRECT_PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The result for a silent agent.
+/// The result of probing a silent agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reachability {
     /// Some node reaches the agent, or at least its host, so its tasks keep running.
@@ -26,7 +26,7 @@ pub(super) enum Reachability {
     Unconfirmed,
 }
 
-/// Combine the results of this master (`own`) and of its neighbours.
+/// Combines this master's probe result (`own`) with the results from other nodes.
 pub(super) fn combine_probes(own: NodeProbeResult, neighbours: &[NodeProbeResult]) -> Reachability {
     let lives = |seen: &NodeProbeResult| {
         matches!(seen, NodeProbeResult::Here | NodeProbeResult::MachineOnly)
@@ -94,7 +94,7 @@ impl Dispatcher {
                 self.open_stream(neighbour, StreamRequest::Probe(sighting)).await.ok()?;
             read_frame::<NodeProbeResult>(&mut stream.receive).await.ok().flatten()
         };
-        // A neighbour that does not respond says nothing about the silent agent.
+        // A neighbour that does not respond provides no evidence about the silent agent.
         let looked = tokio::time::timeout(INDIRECT_PROBE_TIMEOUT, looked).await;
         looked.ok().flatten().unwrap_or(NodeProbeResult::Unknown)
     }

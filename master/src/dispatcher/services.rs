@@ -37,7 +37,7 @@ struct CachedTable {
     draining: BTreeMap<TaskId, (u64, Instant)>,
 }
 
-/// A table for agents.
+/// The current service table to send to agents.
 pub(super) struct CurrentTable {
     pub table: Arc<ServiceTable>,
     pub number: u64,
@@ -48,9 +48,9 @@ pub(super) struct CurrentTable {
 }
 
 impl ServiceFeed {
-    /// Returns until when, at the latest, gateways may still route to a draining task, or `None` if
-    /// none does. `follows` is the table number that the slowest gateway has applied, or `None` if
-    /// there are no gateways.
+    /// Returns the deadline until which gateways may still route to a draining task, or `None` if
+    /// no gateway does. `follows` is the table number that the slowest gateway has applied, or
+    /// `None` if there are no gateways.
     pub fn routed_until(&self, task_id: &TaskId, follows: Option<u64>) -> Option<Instant> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (number, since) = latest.as_ref()?.draining.get(task_id)?;
@@ -118,8 +118,8 @@ impl ServiceFeed {
     }
 }
 
-/// The nodes with a known address: the one that an agent has reported, else the one at which other masters see
-/// this one.
+/// Returns the nodes that have a known address. The address reported by the node's agent takes
+/// precedence over the address at which masters observe the node.
 fn nodes(state: &State, masters: &[NodeObservation], own: Option<&NodeId>) -> Vec<NodeAddress> {
     let seen = |id: &NodeId| -> Option<IpAddr> {
         let sighting = masters.iter().find(|sighting| sighting.node_id == *id)?;

@@ -1,5 +1,5 @@
-//! One agent's session: its reports are committed before they are acknowledged, and the messages to
-//! it follow the state.
+//! An agent's session. Reports from the agent are committed before they are acknowledged, and
+//! updates to the agent are derived from the state.
 
 use super::agent_link::AgentLink;
 use super::assignments::SentAssignments;
@@ -20,15 +20,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Largest number of frames that wait to be sent, besides assignment sets (acknowledgements, resync
-/// requests).
+/// Maximum number of queued outgoing frames, such as acknowledgements and resync requests.
+/// Assignment sets are not queued.
 const OUTBOX_FRAMES_MAX: usize = 64;
-/// Longest wait for an agent's first message.
+/// Timeout for the agent's hello message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a half-written frame when the session has to end.
+/// Time allowed for finishing a partially written frame when the session must end.
 const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
-/// Largest number of waiting requests for a lease: more are dropped, because the next one comes
-/// soon.
+/// Maximum number of queued lease requests. Excess requests are dropped, because the agent will
+/// soon send another.
 const LEASES_MAX: usize = 1;
 /// Maximum number of volumes per removal request. The rest follow once these are removed.
 const VOLUMES_PER_REQUEST_MAX: usize = 1000;
@@ -38,7 +38,7 @@ pub(super) enum Outbound {
     Resync,
 }
 
-/// A session after the agent's first message.
+/// A session whose hello message has been received.
 pub(super) struct Opened<S, R> {
     send: S,
     receive: R,
@@ -66,7 +66,8 @@ impl Drop for GatewayGuard<'_> {
     }
 }
 
-/// Read the agent's first message. An earlier session is not changed before the agent is accepted.
+/// Reads and validates the agent's hello. Any existing session is left untouched until the agent is
+/// accepted.
 pub(super) async fn open<S, R: AsyncRead + Unpin>(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
@@ -124,7 +125,8 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     }
 }
 
-/// Register an agent again whenever a higher feature level uses more of its data than before.
+/// Registers the agent again whenever the feature level changes, because a higher level may store
+/// more of its data.
 async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -> DispatchError {
     let mut changes = dispatcher.store.watch();
     loop {
@@ -249,8 +251,8 @@ async fn send_updates(
                 remove = set.remove.len(), "sending assignments");
             frame::write_chunked(&mut send, &ToAgent::Assignments(set)).await?;
         }
-        // Sent after the assignments: then the agent knows that the tasks which used these volumes
-        // have ended.
+        // Send these after the assignments, so that the agent knows that the tasks that used the
+        // volumes are gone.
         let given_up = dispatcher.store.read(|state| released_volumes(state, agent_id));
         if given_up != told_given_up {
             if !given_up.is_empty() {
@@ -308,7 +310,7 @@ fn members(state: &State) -> ToAgent {
     }
 }
 
-/// Volumes that this agent still has to remove.
+/// Returns the volumes that this agent has yet to remove.
 fn released_volumes(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
     let volumes = state.given_up.get(agent_id);
     volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_PER_REQUEST_MAX).cloned().collect()

@@ -10,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 impl Dispatcher {
-    /// Serve a session of the node `peer`, like [`Dispatcher::serve`] but over these streams;
-    /// `packets` counts the received packets.
+    /// Like [`Dispatcher::serve`], but serves the session of `peer` over these streams. `packets`
+    /// counts the received packets.
     pub async fn serve_streams(
         &self,
         peer: &NodeId,

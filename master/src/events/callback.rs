@@ -1,5 +1,5 @@
-//! Posting events to the URLs that users subscribed: one delivery at a time for each, so that a
-//! slow or dead receiver does not delay the others, and gets its events in order.
+//! Posts events to subscribed callback URLs. Each URL has its own queue and gets one delivery at a
+//! time, so events arrive in order and a slow or dead receiver does not delay the others.
 
 use super::hub::{Hub, Stream};
 use super::notice::{Notice, PlanFormat};
@@ -18,14 +18,14 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-/// Largest number of bytes in a callback's URL.
+/// Maximum length of a callback URL in bytes.
 const URL_BYTES_MAX: usize = 1024;
 /// Timeout for one delivery: connecting, sending and receiving the response status.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a receiver's first failure. Each consecutive failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// Largest number of attempts to deliver one event.
+/// Maximum number of delivery attempts per event.
 const ATTEMPTS_MAX: u32 = 5;
 
 #[derive(Debug, Error, PartialEq, Eq)]
@@ -57,10 +57,10 @@ enum DeliveryError {
     Request(#[from] http::Error),
 }
 
-/// The URL of a callback, split into parts.
+/// A parsed callback URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallbackUrl {
-    /// `host:port`, to connect to.
+    /// The `host:port` to connect to.
     address: String,
     /// The host and port as in the URL, for the `Host` header.
     authority: String,
@@ -68,10 +68,10 @@ pub struct CallbackUrl {
 }
 
 impl CallbackUrl {
-    /// Parse the URL that a user subscribed.
+    /// Parses a callback URL.
     ///
     /// # Errors
-    /// Events cannot be posted to this URL, with the reason.
+    /// The URL cannot be used for posting events; the error gives the reason.
     pub fn parse(text: &str) -> Result<Self, CallbackUrlError> {
         let malformed = || CallbackUrlError::Malformed(text.to_string());
         if text.is_empty() {
@@ -90,7 +90,7 @@ impl CallbackUrl {
         if authority.as_str().contains('@') {
             return Err(CallbackUrlError::Credentials(text.to_string()));
         }
-        // The library treats a port out of range like a missing port.
+        // Parse the port here, because the `http` crate treats an out-of-range port as missing.
         let host = authority.host();
         let port = match authority.as_str().strip_prefix(host) {
             Some("") => Some(80),
@@ -106,8 +106,8 @@ impl CallbackUrl {
     }
 }
 
-/// Post events to every subscribed URL until `stop`. Only the leader runs this, or every master
-/// would post the events.
+/// Posts events to every subscribed URL until `stop` is cancelled. Runs only on the leader, so that
+/// events are not posted once per master.
 pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) {
     let mut running: BTreeMap<String, CancellationToken> = BTreeMap::new();
     let mut changes = store.watch();
@@ -127,7 +127,7 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
             }
             let one = stop.child_token();
             match CallbackUrl::parse(&url) {
-                // Listening begins here and not in the task, so that no later event is missed.
+                // Subscribe before spawning the task, so that no event is missed.
                 Ok(to) => drop(tokio::spawn(run(to, hub.listen(), one.clone()))),
                 Err(_) => tracing::warn!("ignoring an event callback with an invalid URL"),
             }
@@ -140,7 +140,7 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
     }
 }
 
-/// Serve one callback.
+/// Delivers events to one callback.
 async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
     let mut pause = BACKOFF_MIN;
     loop {
@@ -158,12 +158,12 @@ async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
     }
 }
 
-/// Deliver one event, with pauses between the attempts. Meanwhile later events wait in the queue;
-/// if it is full, new events are lost.
+/// Delivers an event, backing off between attempts. Later events wait in the queue in the meantime,
+/// and are dropped if it is full.
 async fn deliver_with_retries(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
-    // The path may contain a secret.
+    // Log only the host, because the path may contain a secret.
     let host = &to.address;
-    // The format of the Marathon versions that had callbacks.
+    // The Marathon versions that supported callbacks used the heavy format.
     let json = Bytes::from(notice.json(PlanFormat::Heavy));
     for attempt in 1..=ATTEMPTS_MAX {
         let posted = tokio::time::timeout(DELIVERY_TIMEOUT, post(to, json.clone())).await;

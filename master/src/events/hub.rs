@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio_util::sync::CancellationToken;
 
-/// Largest number of events that wait for one slow listener (Marathon's
+/// Maximum number of events buffered for a slow listener (Marathon's
 /// `event_stream_max_outstanding_messages`).
 pub const EVENTS_BUFFERED_MAX: usize = 1024;
-/// Largest number of open event streams; callbacks have their own limit.
+/// Maximum number of open event streams. Callbacks have a separate limit.
 pub const STREAMS_MAX: usize = 256;
 
 /// Selects the events that a listener receives.
@@ -31,7 +31,7 @@ impl EventFilter {
     }
 }
 
-/// All listeners. With one lock, all of them get the events in the same order.
+/// The registry of listeners. A single lock ensures that they all receive events in the same order.
 pub struct Hub {
     inner: Mutex<Inner>,
     /// The clock for events that do not come from the log.
@@ -47,17 +47,17 @@ struct Inner {
 struct Listener {
     sender: mpsc::Sender<Arc<Notice>>,
     wanted: EventFilter,
-    /// Cancelled if the listener is too slow, which ends its stream; `None` for callbacks, which
-    /// miss events instead.
+    /// Cancelled to close the stream if the listener is too slow. `None` for callbacks, which drop
+    /// events instead.
     disconnect: Option<CancellationToken>,
 }
 
-/// The events for one listener, until this is dropped.
+/// A listener's subscription, which ends when dropped.
 pub struct Stream {
     hub: Arc<Hub>,
     number: u64,
     receiver: mpsc::Receiver<Arc<Notice>>,
-    /// The address of a client of `/v2/events`; when it leaves, that is an event too.
+    /// The address of a `/v2/events` client, for the event that is published when it disconnects.
     remote: Option<String>,
 }
 
@@ -71,9 +71,9 @@ impl Hub {
         self.clock.now()
     }
 
-    /// Open a stream for a client at `remote`, and send an event about that to all listeners, first
-    /// to the client itself. `cut` is cancelled if the client is [`EVENTS_BUFFERED_MAX`] events
-    /// behind. `None`: there are too many streams.
+    /// Opens a stream for the client at `remote` and publishes an attach event, which is the first
+    /// event that the client receives. `cut` is cancelled if the client falls
+    /// [`EVENTS_BUFFERED_MAX`] events behind. Returns `None` if there are too many streams.
     pub fn attach(
         self: &Arc<Self>,
         remote: String,
@@ -92,7 +92,8 @@ impl Hub {
         Some(Stream { hub: self.clone(), number, receiver, remote: Some(remote) })
     }
 
-    /// Listen without a stream: a listener that is too slow misses events.
+    /// Subscribes a callback listener, which drops events instead of being disconnected if it is
+    /// too slow.
     pub fn listen(self: &Arc<Self>) -> Stream {
         let (number, receiver) = self.lock().add_listener(EventFilter::default(), None);
         Stream { hub: self.clone(), number, receiver, remote: None }
@@ -106,7 +107,7 @@ impl Hub {
         }
     }
 
-    /// End every stream.
+    /// Closes every event stream.
     pub(super) fn close_streams(&self) {
         let mut inner = self.lock();
         inner.listeners.retain(|_, listener| {
@@ -114,7 +115,7 @@ impl Hub {
         });
     }
 
-    /// The number of listeners.
+    /// Returns the number of listeners.
     #[cfg(test)]
     pub(crate) fn listeners(&self) -> usize {
         self.lock().listeners.len()
@@ -164,7 +165,7 @@ impl Inner {
 }
 
 impl Stream {
-    /// Wait for the next event. `None`: the stream was ended, and all waiting events are read.
+    /// Waits for the next event. Returns `None` once the stream is closed and drained.
     pub async fn next(&mut self) -> Option<Arc<Notice>> {
         self.receiver.recv().await
     }

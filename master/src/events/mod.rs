@@ -1,8 +1,8 @@
-//! Events for Marathon's clients: turns changes by the cluster and the API into messages for
-//! streams and callbacks.
+//! Marathon's event bus: converts cluster and API changes into messages for event streams and
+//! callbacks.
 //!
-//! Nothing is stored: an event without listeners is lost. This module only sends events and never
-//! proposes changes, and nothing in the cluster may depend on the delivery of an event.
+//! Events are not stored, so an event without listeners is lost. This module never proposes
+//! changes, and nothing in the cluster may depend on an event being delivered.
 
 mod callback;
 mod hub;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio_util::sync::CancellationToken;
 
-/// Send events for all changes that the store publishes, until `stop`.
+/// Broadcasts events for every change that the store publishes, until `stop` is cancelled.
 pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: CancellationToken) {
     loop {
         let published = tokio::select! {

@@ -1,4 +1,4 @@
-//! One event, and the formats in which it is sent.
+//! An event and its wire formats.
 
 use super::translate::TranslatedEvents;
 use bramble_core::model::{Deployment, Time};
@@ -6,12 +6,12 @@ use bramble_protocol::rest::event::{EventBody, EventJson};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 
-/// How much of a deployment's plan a listener gets.
+/// How much of a deployment plan an event includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PlanFormat {
     #[default]
     Light,
-    /// With the groups before and after.
+    /// Includes the original and target groups.
     Heavy,
 }
 
@@ -20,8 +20,8 @@ pub struct Notice {
     body: EventBody,
     at: Time,
     deployment: Option<Arc<Deployment>>,
-    /// Encoded once for all light streams. Frames for heavy streams are rare and large, and are not
-    /// stored.
+    /// The light frame, encoded once and shared by all streams. Heavy frames are rare and large, so
+    /// they are not cached.
     frame: OnceLock<Bytes>,
 }
 
@@ -30,22 +30,22 @@ impl Notice {
         Self { body: told.body, at, deployment: told.deployment, frame: OnceLock::new() }
     }
 
-    /// An event that does not come from the log.
+    /// Creates an event that does not come from the log.
     pub(super) fn of(body: EventBody, at: Time) -> Self {
         Self::new(TranslatedEvents { body, deployment: None }, at)
     }
 
-    /// The name of the event's type.
+    /// Returns the name of the event type.
     pub fn event_type(&self) -> &'static str {
         self.body.event_type()
     }
 
-    /// Whether Marathon has no events of this type.
+    /// Returns whether the event type is specific to bramble and does not exist in Marathon.
     pub(super) fn is_own(&self) -> bool {
         self.body.is_native()
     }
 
-    /// Write the event as JSON in one line.
+    /// Encodes the event as a single line of JSON.
     pub fn json(&self, format: PlanFormat) -> Vec<u8> {
         let heavy = match (&self.deployment, format) {
             (Some(deployment), PlanFormat::Heavy) => Some(self.body.heavy(deployment)),
@@ -58,7 +58,7 @@ impl Notice {
         })
     }
 
-    /// Write the event as a frame of an event stream.
+    /// Encodes the event as a server-sent event frame.
     pub fn frame(&self, format: PlanFormat) -> Bytes {
         if format == PlanFormat::Heavy && self.deployment.is_some() {
             return self.write(format);

@@ -1,4 +1,4 @@
-//! Translates events of the state machine into Marathon's events, in Marathon's order. Without IO.
+//! Translates state machine events into Marathon's events, in Marathon's order. Performs no I/O.
 
 use bramble_core::command::{AppChange, Command, Requester};
 use bramble_core::event::Event;
@@ -14,10 +14,10 @@ use bramble_protocol::rest::task::ip_addresses;
 use bramble_protocol::timestamp;
 use std::sync::Arc;
 
-/// The reason for the failure of a deployment that was overridden or stopped.
+/// The failure reason for a deployment that was overridden or cancelled.
 const CANCELLED: &str = "The upgrade has been cancelled";
 
-/// An event, and the deployment whose groups are part of a heavy plan.
+/// An event, with the deployment that supplies the groups for the heavy plan format.
 pub(super) struct TranslatedEvents {
     pub body: EventBody,
     pub deployment: Option<Arc<Deployment>>,
@@ -37,11 +37,11 @@ pub(super) fn translate(events: Vec<Event>) -> Vec<TranslatedEvents> {
 
 struct Translator {
     output: Vec<TranslatedEvents>,
-    /// The group that a request named; the event of its deployment follows, if there is one.
+    /// The group that a request targeted, held until its deployment event arrives, if there is one.
     group: Option<(GroupId, Time)>,
-    /// Events about health checks, which wait for the deployment that adds them.
+    /// Health check events, held until the event for the deployment that changes the checks.
     checks: Vec<EventBody>,
-    /// The request for one app or pod whose deployment follows.
+    /// A request for a single app or pod, held until its deployment event arrives.
     request: Option<(Arc<Requester>, Arc<Command>)>,
 }
 
@@ -68,7 +68,7 @@ impl Translator {
     }
 
     fn translate_event(&mut self, event: Event) {
-        // Marathon's clients know nothing of jobs.
+        // Marathon's clients do not know about jobs.
         if is_of_job(&event) {
             return;
         }
@@ -206,7 +206,7 @@ impl Translator {
         self.emit_for_deployment(deployment, EventBody::DeploymentFailed { id, plan, reason });
     }
 
-    /// The state of a task has changed.
+    /// Emits the events for a task state change.
     fn task(&mut self, instance: &Instance) {
         let Some(task) = &instance.task else { return };
         // For Marathon's clients, each container of a pod is a task, but the pod itself is not.
@@ -223,7 +223,7 @@ impl Translator {
         });
     }
 
-    /// The states of a pod's containers have changed.
+    /// Emits status updates for a pod's changed containers.
     fn containers(&mut self, instance: &Instance, changed: &[String]) {
         let Some(task) = &instance.task else { return };
         for container in &task.containers {
@@ -277,8 +277,8 @@ impl Translator {
             self.emit(unhealthy_kill(instance, task));
         }
         if was != task.state {
-            // Progress within a state (an image being pulled) is not an update for Marathon's
-            // clients.
+            // Only state changes are reported. Progress within a state, such as an image pull, is
+            // not.
             self.task(instance);
         }
         if was_healthy != task.healthy && !task.state.is_terminal() {
@@ -395,7 +395,7 @@ fn step_at(deployment: &Deployment, index: u32) -> StepJson {
     found.map_or_else(|| StepJson { actions: Vec::new() }, step)
 }
 
-/// The deepest group that contains all of these apps.
+/// Returns the deepest group that contains all of these apps.
 pub(crate) fn group_of(apps: &[AppId]) -> String {
     let Some((first, others)) = apps.split_first() else { return "/".into() };
     let mut path: Vec<&str> = first.segments().collect();
@@ -409,7 +409,8 @@ pub(crate) fn group_of(apps: &[AppId]) -> String {
     format!("/{}", path.join("/"))
 }
 
-/// The app in an instance id: app ids contain no underscore, so the conversion is unique.
+/// Extracts the app id from an instance id. App ids cannot contain underscores, so the conversion
+/// is unambiguous.
 fn app_of(id: &InstanceId) -> String {
     let safe = id.as_str().rsplit_once(".instance-").map_or(id.as_str(), |(safe, _)| safe);
     format!("/{}", safe.replace('_', "/"))

@@ -7,7 +7,7 @@ use bramble_net::Link;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Code of a link that is closed because its node is not a member of the cluster.
+/// QUIC close code for a node that is not a cluster member.
 const CLOSE_NOT_MEMBER: u32 = 1;
 
 /// Hands each stream of a link to the API until the link closes or its node is removed from the
@@ -17,7 +17,7 @@ pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sende
     let node = &peer.node_id;
     loop {
         let streams = link.connection.accept_bi().await;
-        // Checked for every stream: the certificate of a removed node is still valid.
+        // Check membership for every stream, because a removed node's certificate is still valid.
         if !store.read(|state| state.nodes.contains_key(node)) {
             tracing::info!(%node, "rejected forwarded request from a node that is not a member");
             link.connection.close(CLOSE_NOT_MEMBER.into(), b"not admitted");

@@ -16,13 +16,14 @@ use tokio::time::Instant;
 
 /// Timeout for pinging a master.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a count of masters is reused, so that many writes at once need only one count.
+/// How long the count of reachable masters is cached, so that a burst of writes triggers only one
+/// round of pings.
 const COUNT_CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// Checks whether the API at the other end of a pipe responds.
 pub type Ping = fn(BoxPipe) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// The connections of this master to the others.
+/// This master's connections to the other masters.
 pub struct PeerMasters {
     ping: Ping,
     own: NodeId,
@@ -33,7 +34,7 @@ pub struct PeerMasters {
 }
 
 impl PeerMasters {
-    /// Follow `leadership` until its sender is gone. Must be called inside a tokio runtime.
+    /// Tracks `leadership` until its sender is dropped. Must be called inside a tokio runtime.
     pub fn new(
         own: NodeId,
         links: Arc<Links>,
@@ -72,8 +73,8 @@ impl PeerMasters {
 fn no_leader_message(answering: usize, known: usize) -> String {
     let verb = if answering == 1 { "is" } else { "are" };
     match known {
-        // This master is not in its own state: it was admitted, but has received nothing from the
-        // leader since.
+        // This master's state lists no masters: it was admitted but has not received anything from
+        // the leader yet.
         0 => "no leader: this node joined the cluster but has received no state since. If \
              the master that admitted it is permanently lost and no other master is running, \
              run `bramble reset-identity --yes` to start over"
@@ -82,8 +83,8 @@ fn no_leader_message(answering: usize, known: usize) -> String {
     }
 }
 
-/// Translate raft's view for the API. A leader that is not up to date yet does not count as a
-/// leader.
+/// Converts Raft's view of the leadership into a route. A leader that has not caught up yet does
+/// not count as the leader.
 fn route_for(own: &NodeId, leadership: &Leadership) -> LeaderRoute {
     match &leadership.leader {
         _ if leadership.is_leader => LeaderRoute::Local { term: leadership.term },
@@ -140,7 +141,7 @@ impl Masters for PeerMasters {
     }
 }
 
-/// Open a stream to the API of `node`.
+/// Opens a stream to the API of `node`.
 pub(super) fn open<'a>(links: &'a Links, node: &'a NodeId) -> OpenFuture<'a> {
     Box::pin(async move {
         match links.open(node, Alpn::Api).await {

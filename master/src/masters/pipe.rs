@@ -1,4 +1,4 @@
-//! Both halves of a QUIC stream as one connection.
+//! Combines both halves of a QUIC stream into one connection.
 
 use quinn::{RecvStream, SendStream, VarInt};
 use std::io;
@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Code of a stream that was dropped before its end.
+/// QUIC error code for a stream that was dropped before it finished.
 const BROKEN: VarInt = VarInt::from_u32(1);
 
-/// If it is dropped before its shutdown, the other side gets an error: quinn alone would finish the
-/// stream there as if it were complete.
+/// A bidirectional QUIC stream that is reset if dropped before shutdown, so that the peer gets an
+/// error. By default, quinn would finish the stream as if it were complete.
 pub(super) struct QuicPipe {
     send: SendStream,
     receive: RecvStream,

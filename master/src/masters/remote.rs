@@ -1,4 +1,4 @@
-//! The masters for a node that is not a master itself: it can use any master that it has seen.
+//! [`Masters`] for a node that is not a master. It can use any master that it has discovered.
 
 use super::peer_masters::open;
 use super::{LeaderRoute, Masters, OpenFuture, UnavailableReasonFuture};
@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Largest number of masters that are tried for one request.
+/// Maximum number of masters tried per request.
 const MASTERS_TRIED_MAX: usize = 8;
 /// Delay before unidentified seed addresses are retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How a node without its own master reaches the masters.
+/// A non-master node's connections to the masters.
 pub struct RemoteMasters {
     links: Arc<Links>,
     lead: watch::Receiver<LeaderRoute>,
@@ -23,8 +23,8 @@ pub struct RemoteMasters {
 }
 
 impl RemoteMasters {
-    /// Follow the directory of `links` while there are receivers. Must be called inside a tokio
-    /// runtime.
+    /// Tracks the masters in the directory of `links` for as long as the route has subscribers.
+    /// Must be called inside a tokio runtime.
     pub fn new(endpoint: Arc<Endpoint>, links: Arc<Links>) -> Self {
         let directory = links.directory().clone();
         let (sender, lead) = watch::channel(LeaderRoute::Masters(masters(&directory)));
@@ -35,7 +35,7 @@ impl RemoteMasters {
     }
 }
 
-/// Find out which masters are at the configured addresses, because requests are sent to node ids.
+/// Resolves the configured seed addresses to node ids, because requests are addressed by node id.
 async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
     let mut changes = directory.changes();
     loop {
@@ -45,7 +45,8 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
         for (_, address) in seeds {
             match endpoint.connect(address, Alpn::Api, None).await {
                 Ok(link) => {
-                    // An outgoing link always has a peer: without one the handshake fails.
+                    // An outgoing link always has an authenticated peer, or the handshake would
+                    // have failed.
                     let Some(peer) = &link.peer else { continue };
                     directory.record(&peer.node_id, peer.role, address);
                     link.connection.close(0u32.into(), b"known now");

@@ -18,7 +18,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// How long a leader that is to be removed waits until another master leads.
+/// How long a leader that is being removed waits for another master to take over.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Error)]
@@ -56,14 +56,14 @@ pub struct Administration {
 }
 
 impl Administration {
-    /// Remove the node with this name, id, or start of an id, on any master.
+    /// Removes the node with this name, id or id prefix. Can be called on any master.
     ///
     /// # Errors
-    /// There is no such node, it is the last master, or there is no leader that can decide now.
+    /// The node does not exist, it is the last master, or no leader is available.
     pub async fn remove(&self, name: &str) -> Result<RemovedNode, AdministrationError> {
         let node_id = match (self.find(name), self.removed(name)) {
-            // The response to an earlier request may have been lost with the node that forwarded
-            // it.
+            // Succeed on a retry: the first response may have been lost along with the node that
+            // forwarded it.
             (Err(AdministrationError::Unknown(_)), Some(removed)) => return Ok(removed),
             (found, _) => found?,
         };
@@ -106,7 +106,7 @@ impl Administration {
         }
     }
 
-    /// A node's name if it is known, whether it is a master, and how many tasks it has.
+    /// Returns a node's name if known, whether it is a master, and its number of tasks.
     fn node_summary(&self, node_id: &NodeId) -> (Option<String>, bool, u64) {
         self.store.read(|state| {
             let tasks = state.tasks_on(&node_id.agent()).count() as u64;
@@ -116,16 +116,16 @@ impl Administration {
         })
     }
 
-    /// Remove a node as the leader.
+    /// Removes a node. Runs on the leader.
     ///
     /// # Errors
-    /// As [`Administration::remove`].
+    /// Same as [`Administration::remove`].
     pub async fn remove_as_leader(
         &self,
         node_id: &NodeId,
     ) -> Result<RemovedNode, AdministrationError> {
         if *node_id == self.own {
-            // A leader cannot remove itself: another master has to lead first.
+            // A leader cannot remove itself. It must transfer leadership first.
             return Err(AdministrationError::NoLeader);
         }
         if self.only_voter().is_some_and(|voter| voter == *node_id) {
@@ -145,10 +145,10 @@ impl Administration {
         Ok(RemovedNode { id: node_id.to_string(), name, master, tasks })
     }
 
-    /// Replace the join token; the leader makes the new one.
+    /// Rotates the join token. The leader generates the new token.
     ///
     /// # Errors
-    /// There is no leader that can decide now.
+    /// No leader is available.
     pub async fn rotate_token(&self) -> Result<String, AdministrationError> {
         let leader = self.leadership.borrow().leader.clone();
         let leader = leader.ok_or(AdministrationError::NoLeader)?;
@@ -166,7 +166,7 @@ impl Administration {
         }
     }
 
-    /// The node that was removed earlier with this name or id.
+    /// Returns the most recently removed node with this name or id.
     fn removed(&self, name: &str) -> Option<RemovedNode> {
         self.store.read(|state| {
             let (id, removed) = state
@@ -231,15 +231,16 @@ impl Administration {
         Err(AdministrationError::NoLeader)
     }
 
-    /// The only voter, if there is just one; not this leader, if it has given up its vote.
+    /// Returns the only voter, if there is exactly one. It is not this leader if the leader has
+    /// given up its vote.
     fn only_voter(&self) -> Option<NodeId> {
         let members = self.membership.members();
         let mut voters = members.into_iter().filter(|m| m.raft_role == RaftRole::Voter);
         voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
     }
 
-    /// The learner with the most complete log, once it also has its copy of the data key: a new
-    /// master gets that copy a moment after it joins raft's membership.
+    /// Returns the most up-to-date learner that has a copy of the data key. Waits for the copy if
+    /// necessary, because a new master receives it shortly after joining the Raft membership.
     async fn successor(&self) -> Option<NodeId> {
         let learners = || {
             let members = self.membership.members();
@@ -265,7 +266,7 @@ impl Administration {
         tokio::time::timeout(NEW_LEADER_TIMEOUT, wait).await.ok().flatten()
     }
 
-    /// Wait until another master leads.
+    /// Waits until another master becomes the leader.
     async fn wait_for_new_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
         let other = leadership
@@ -274,8 +275,9 @@ impl Administration {
     }
 }
 
-/// Every node that can be removed, with its latest reported name: the name from its admission may
-/// be older, and a restored cluster has agents that it never admitted.
+/// Returns every removable node with its most recently reported name. Agents are included because
+/// the name at admission may be outdated, and because a restored cluster can have agents that it
+/// never admitted.
 fn names(state: &State) -> BTreeMap<NodeId, String> {
     let agents = state.agents.values();
     let said = agents.map(|agent| (NodeId::new(agent.id.as_str()), agent.name.clone()));

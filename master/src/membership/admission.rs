@@ -31,12 +31,12 @@ pub struct Admission {
     pub connected: Connected,
 }
 
-/// Returns the nodes that are connected now.
+/// Returns the currently connected nodes.
 pub type Connected = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
 /// Number of id characters appended to distinguish two nodes with the same name.
 const SUFFIX_CHARS: usize = 4;
-/// Longest name of a node (a DNS label); names are ASCII.
+/// Maximum length of a node name, which is an ASCII DNS label.
 const NAME_BYTES_MAX: usize = 63;
 
 impl Admission {
@@ -117,7 +117,7 @@ impl Admission {
         }
     }
 
-    /// Another node with the same name; a connected one is preferred.
+    /// Returns another node with the same name, preferring a connected node.
     fn name_conflict(&self, node: &Node) -> Option<NameConflict> {
         let connected = (self.connected)();
         self.store.read(|state| {
@@ -136,7 +136,7 @@ impl Admission {
     }
 }
 
-/// A node that already has the name of a joining one.
+/// An existing node with the same name as a joining node.
 struct NameConflict {
     id: NodeId,
     connected: bool,

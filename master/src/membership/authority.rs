@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// The labels under which the CA key and the join token are encrypted.
 pub(crate) const AUTHORITY: &str = "authority";
 pub(crate) const JOIN_TOKEN: &str = "join token";
-/// Pause before the next attempt to write them into the state.
+/// Delay before retrying to store or rotate the keys.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
@@ -57,7 +57,8 @@ pub struct Authority {
     pub vault: Arc<Vault>,
     /// The keys on this node's disk, if it bootstrapped the cluster.
     pub bootstrap_keys: Option<BootstrapKeys>,
-    /// The masters that make copies of a new data key; `None` if the keys are never replaced.
+    /// Client for collecting copies of a new data key from the other masters. `None` if the keys
+    /// are never rotated.
     pub peers: Option<Arc<Peers>>,
 }
 
@@ -77,10 +78,10 @@ impl Authority {
         Ok(ClusterCa::from_parts(&private, cluster.ca_certificate)?)
     }
 
-    /// The join token.
+    /// Returns the join token.
     ///
     /// # Errors
-    /// As [`Authority::ca`].
+    /// Same as [`Authority::ca`].
     pub fn token(&self) -> Result<JoinToken, ClusterKeysError> {
         let sealed = self.store.read(|state| {
             let cluster = state.cluster.as_ref().ok_or(ClusterKeysError::NotBootstrapped)?;
@@ -150,10 +151,10 @@ impl Authority {
         Ok((token, SealedToken { key_id, token: sealed }))
     }
 
-    /// Replace the cluster's join token, as the leader.
+    /// Rotates the cluster's join token. Runs on the leader.
     ///
     /// # Errors
-    /// As [`Authority::new_token`], or the log refuses.
+    /// Same as [`Authority::new_token`], or the proposal fails.
     pub async fn rotate_token(&self) -> Result<JoinToken, ClusterKeysError> {
         let (token, sealed) = self.new_token().await?;
         let join_secret_sha256 = token.secret_sha256();

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uuid::Uuid;
 
-/// Directories and files below the data directory.
+/// Paths relative to the data directory.
 const IDENTITY_DIR: &str = "identity";
 pub const CA_FILE: &str = "master/ca.key";
 pub const TOKEN_FILE: &str = "master/join-token";
@@ -49,7 +49,7 @@ pub enum BootstrapError {
     AgentOnly { path: PathBuf },
 }
 
-/// The keys that a master has besides the log.
+/// The keys that a master stores outside the Raft log.
 pub struct Keys {
     pub identity: Identity,
     /// Set only if this node bootstrapped the cluster. Every master has these keys in the
@@ -65,16 +65,16 @@ pub struct BootstrapKeys {
     pub token: JoinToken,
 }
 
-/// The directory of a node's identity.
+/// Returns the directory that holds a node's identity.
 pub fn identity_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(IDENTITY_DIR)
 }
 
 impl Keys {
-    /// The keys of a master that joined with this identity.
+    /// Returns the keys of a master that joined with this identity.
     ///
     /// # Errors
-    /// Its CA certificate contains no cluster id.
+    /// The CA certificate contains no cluster id.
     pub fn joined(identity: Identity) -> Result<Keys, BootstrapError> {
         let cluster_id = cluster_id_of(&identity.ca)?;
         Ok(Keys { identity, bootstrap: None, cluster_id })
@@ -141,10 +141,10 @@ impl Keys {
         Ok(Keys { identity, bootstrap: Some(BootstrapKeys { ca, token }), cluster_id })
     }
 
-    /// This node's role, from its certificate.
+    /// Returns this node's role from its certificate.
     ///
     /// # Errors
-    /// The certificate is unusable.
+    /// The certificate is invalid.
     pub fn role(&self) -> Result<NodeRole, BootstrapError> {
         Ok(peer_of(&self.identity.certificate)?.role)
     }

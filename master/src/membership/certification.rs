@@ -1,5 +1,5 @@
-//! This master's own certificate: after the CA was replaced, this master gets a certificate of the
-//! new CA, and still accepts members that present one of an earlier CA.
+//! Renews this master's certificate after a CA rotation. Members with a certificate from an earlier
+//! CA are still accepted.
 
 use crate::consensus::Leadership;
 use crate::membership::authority::Authority;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Pause before the leader is asked again.
+/// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Renews this master's certificate after a CA rotation.
@@ -25,7 +25,7 @@ pub struct Certification {
     pub leadership: watch::Receiver<Leadership>,
 }
 
-/// The data on certificates in the state.
+/// The trust configuration that the replicated state requires.
 struct DesiredTrust {
     ca: Vec<u8>,
     earlier: Vec<Vec<u8>>,
@@ -34,7 +34,7 @@ struct DesiredTrust {
 }
 
 impl Certification {
-    /// Follow the CA until `stop`.
+    /// Tracks the cluster CA until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         loop {
@@ -91,7 +91,8 @@ impl Certification {
         })
     }
 
-    /// Issued by this master if it can sign, else by the leader.
+    /// Issues the certificate locally if this master can sign, and otherwise requests it from the
+    /// leader.
     async fn certificate(&self) -> Result<(Vec<u8>, Vec<u8>), String> {
         let own = self.authority.certify(self.peers.own());
         let leader = self.leadership.borrow().leader.clone();

@@ -1,8 +1,8 @@
 //! Decides which nodes may connect to this master: members, and nodes with a certificate from the
 //! current CA.
 //!
-//! A removed node is told why it is rejected. It is logged only once per minute, because it opens
-//! several links and keeps retrying until an operator intervenes.
+//! A removed node receives the reason for its rejection. The rejection is logged at most once per
+//! minute, because the node opens several links and keeps retrying until an operator intervenes.
 
 use crate::consensus::Consensus;
 use crate::store::Store;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Pause before the same node is logged again.
+/// Minimum interval between log messages about the same node.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Authorizes incoming links.
@@ -27,7 +27,7 @@ impl MemberLinks {
         Self { store, consensus, log_limiter: LogLimiter::default() }
     }
 
-    /// Whether the link may stay. If not, it is already closed, with the reason.
+    /// Returns whether the link is authorized. An unauthorized link is closed with the reason.
     pub(crate) fn authorize(&self, link: &Link, node: &NodeId) -> bool {
         if self.store.read(|state| state.removed.contains_key(node)) {
             self.reject_removed(link, node);
@@ -41,8 +41,9 @@ impl MemberLinks {
         certified
     }
 
-    /// A removed master may know the key of an earlier CA and could issue certificates to
-    /// strangers, so certificates of earlier CAs are accepted only from members.
+    /// Returns whether the link's certificate is acceptable. Certificates from earlier CAs are
+    /// accepted only from members, because a removed master may know an earlier CA key and could
+    /// issue certificates to outsiders.
     fn is_certified(&self, link: &Link, node: &NodeId) -> bool {
         let (ca, is_member) = self.store.read(|state| {
             let ca = state.cluster.as_ref().filter(|cluster| !cluster.previous.is_empty());
@@ -51,8 +52,8 @@ impl MemberLinks {
         is_member || ca.is_none_or(|ca| issued_by(&link.connection, &ca))
     }
 
-    /// Only the leader can refuse a node for good: this master may not know yet that the node was
-    /// admitted again.
+    /// Rejects a removed node. Only the leader's rejection is final, because a follower may not
+    /// know yet that the node has been readmitted.
     fn reject_removed(&self, link: &Link, node_id: &NodeId) {
         if self.log_limiter.should_log(node_id, Instant::now()) {
             let address = link.connection.remote_address();

@@ -112,12 +112,12 @@ impl PeerServer {
         self.store.read(|state| state.nodes.get(node).map(|known| known.role))
     }
 
-    /// Whether a removed master still has to acknowledge its removal from Raft.
+    /// Returns whether a removed master has yet to acknowledge its removal from Raft.
     fn is_leaving(&self, node: &NodeId) -> bool {
         self.administration.membership.known().iter().any(|member| member.id == *node)
     }
 
-    /// Whether a master has a copy of the data key of this id.
+    /// Returns whether a master has a copy of the data key with this id.
     fn has_copy(&self, master: &NodeId, id: &str) -> bool {
         self.store.read(|state| {
             let key = state.data_key.as_ref().filter(|key| key.id == id);

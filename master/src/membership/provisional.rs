@@ -179,7 +179,7 @@ impl Provisional {
     }
 }
 
-/// Whether users have stored anything in the cluster.
+/// Returns whether users have stored anything in the cluster.
 fn has_user_data(state: &State) -> bool {
     !(state.apps.is_empty()
         && state.groups.is_empty()
@@ -239,8 +239,8 @@ mod tests {
         let place = Fixture::new();
         assert!(!place.provisional().is_active());
         place.provisional().begin(&place.file, &place.key).expect("begins");
-        // The situation after a power cut before the node's certificate was written: the files show
-        // what was begun.
+        // Simulate power loss before the node certificate was written. The files record the
+        // bootstrap in progress.
         let again = place.provisional();
         assert!(again.is_active());
         let ca = again.authority(&place.key).expect("reads").expect("there");

@@ -1,5 +1,5 @@
-//! Closes the links and the session of removed nodes with this master, and deletes their addresses.
-//! The state says which nodes are removed; nothing is decided here.
+//! Closes this master's links and sessions with removed nodes, and deletes their addresses. This
+//! module only enforces the removals that are recorded in the state.
 
 use crate::callers::Callers;
 use crate::consensus::Consensus;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause before the next check whether a removed master has left raft's membership.
+/// Poll interval while waiting for a removed master to leave the Raft membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Ends the session of an agent, with a reason.
@@ -30,7 +30,7 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// Follow the list of removed nodes until `stop`.
+    /// Enforces node removals until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         let mut verdict = self.links.endpoint().dismissal();

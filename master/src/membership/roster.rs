@@ -1,4 +1,4 @@
-//! The list of masters for users, as this master sees them. Read only.
+//! A read-only list of the masters, as seen by this master.
 
 use crate::consensus::Leadership;
 use crate::peer_contacts::PeerContacts;
@@ -10,7 +10,7 @@ use bramble_protocol::native::MasterView;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Largest number of addresses that are shown for one master.
+/// Maximum number of addresses shown per master.
 const ADDRESSES_SHOWN: usize = 3;
 
 /// Builds the list of masters for the API.
@@ -23,7 +23,7 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Every admitted master, by id.
+    /// Returns every admitted master, ordered by id.
     pub fn views(&self, state: &State) -> Vec<MasterView> {
         let members = self.membership.known();
         let leader = self.leadership.borrow().leader.clone();

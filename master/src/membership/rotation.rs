@@ -27,8 +27,8 @@ impl Authority {
         });
         let replaces = own.ok_or(ClusterKeysError::NotYet)?;
         let secrets = resealed?;
-        // Other masters get copies before the new key is used: if the leader is lost, they can
-        // decrypt the data.
+        // Give the other masters copies before using the new key, so that they can decrypt the data
+        // if the leader is lost.
         let mut copies = peers.collect_copies(&self.store, &drawn.id, &drawn.bytes).await;
         copies.insert(peers.own().clone(), self.vault.copy(&drawn.id, &drawn.bytes)?);
         if copies.len() * 2 <= masters {

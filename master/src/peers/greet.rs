@@ -1,8 +1,8 @@
-//! Greetings between masters: a master contacts the others, so that both sides learn each other's
-//! address and the addresses of further masters.
+//! Address gossip between masters. A master greets the others, so that both sides learn each
+//! other's address and the addresses of other masters.
 //!
-//! With multicast this only confirms known addresses; without it, this is how the leader finds a
-//! master that joined with a configured address.
+//! With multicast discovery, this only confirms known addresses. Without it, this is how the leader
+//! finds a master that joined through a configured address.
 
 use super::Peers;
 use super::message::{PeerReply, PeerRequest};
@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 
 /// Timeout for one master's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause between two rounds: without a leader, and with a known leader.
+/// Interval between rounds without a leader, and with a known leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(500);
 const GREET_INTERVAL: Duration = Duration::from_secs(30);
-/// Wait for this time after a change, because addresses often change several times in a row.
+/// Delay after a change, because addresses often change several times in a row.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
 impl Peers {
-    /// Greet the other masters whenever an address or the leader changes, and now and then.
+    /// Greets the other masters periodically, and whenever an address or the leader changes.
     pub async fn greet(
         &self,
         endpoint: Arc<Endpoint>,
@@ -41,7 +41,7 @@ impl Peers {
                 () = stop.cancelled() => return,
                 () = self.round(&endpoint) => {}
             }
-            // A node that the cluster refuses need not ask often.
+            // A node that the cluster has rejected uses the longer interval.
             let wanted = endpoint.dismissal().borrow().is_none();
             let pause = if led || !wanted { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
             let news = async {
@@ -68,7 +68,7 @@ impl Peers {
         tokio::join!(join_all(known.iter().map(|id| self.hello(id))), strangers);
     }
 
-    /// Find out which node is at an unknown address.
+    /// Identifies the node at an unknown address.
     async fn identify(&self, endpoint: &Endpoint, address: SocketAddr) {
         let dialled = endpoint.connect(address, Alpn::Raft, None);
         let Ok(Ok(link)) = tokio::time::timeout(RESPONSE_TIMEOUT, dialled).await else { return };

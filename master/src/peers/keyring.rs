@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Pause before other masters are asked again.
+/// Delay before retrying a failed request for the key.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Retry delay after the leader has stored the copy. This master sees the copy only once its log
 /// has caught up.
@@ -24,7 +24,7 @@ const STORED_RETRY_DELAY: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Peers {
-    /// Make sure that this master gets its copy whenever the data key changes.
+    /// Obtains this master's copy whenever the data key changes.
     pub async fn sync_data_key(
         &self,
         store: &Store,
@@ -48,7 +48,8 @@ impl Peers {
                 () = stop.cancelled() => return,
                 kept = self.fetch_copy(store, vault, propose, leader) => kept,
             };
-            // Do not react to every change: a master that is far behind gets thousands.
+            // Do not retry on every state change, because a master that is catching up sees
+            // thousands.
             tokio::select! {
                 () = stop.cancelled() => return,
                 goes_on = wait_for_copy(store, vault, &mut changes) => if !goes_on { return },
@@ -79,7 +80,7 @@ impl Peers {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Get the key and store a copy; returns whether the leader has stored it.
+    /// Fetches the key and submits an encrypted copy. Returns whether the leader has stored it.
     async fn fetch_copy(
         &self,
         store: &Store,
@@ -106,7 +107,7 @@ impl Peers {
         handed_in.is_ok()
     }
 
-    /// Ask the leader first, then the other masters.
+    /// Requests the data key from the leader, and falls back to the other masters.
     async fn shared_key(&self, store: &Store, leader: Option<&NodeId>) -> Option<(String, Secret)> {
         let masters = others(store, &self.own);
         let first = leader.filter(|id| **id != self.own).into_iter();
@@ -148,8 +149,8 @@ impl Peers {
     }
 }
 
-/// Returns once this master's state contains its copy, or another data key; `false` if the store
-/// has closed.
+/// Waits until this master's state contains its copy or a different data key. Returns `false` if
+/// the store has closed.
 async fn wait_for_copy(store: &Store, vault: &Vault, changes: &mut watch::Receiver<u64>) -> bool {
     let key = || store.read(|state| state.data_key.as_ref().map(|key| key.id.clone()));
     let lacking = key();

@@ -1,4 +1,4 @@
-//! Messages between masters on raft links: one request and one reply for each stream.
+//! Messages between masters on Raft links. Each stream carries one request and one response.
 
 use crate::consensus::{RaftReply, RaftRequest};
 use bramble_core::model::{NodeId, Sealed};
@@ -15,25 +15,25 @@ pub enum PeerRequest {
     Greet {
         sightings: Vec<NodeObservation>,
     },
-    /// Ask for the cluster's data key, to make the sender's own copy.
+    /// Requests the cluster's data key, so that the sender can make its own copy.
     DataKey,
-    /// Ask the leader to store the sender's sealed copy of the data key.
+    /// Asks the leader to store the sender's encrypted copy of the data key.
     KeepCopy {
         id: String,
         copy: Sealed,
     },
     /// Asks the leader to admit a node that has proven ownership of its key to the sender.
     Admit(Candidate),
-    /// The leader asks the receiver to seal a copy of a new data key for itself.
+    /// Sent by the leader: the receiver encrypts a copy of a new data key for itself.
     SealKey {
         id: String,
         key: Secret,
     },
-    /// Ask the leader to remove a node, at a user's request.
+    /// Asks the leader to remove a node on behalf of a user.
     Remove {
         node_id: NodeId,
     },
-    /// Ask the leader to replace the join token, at a user's request.
+    /// Asks the leader to rotate the join token on behalf of a user.
     RotateToken,
     /// Requests a new certificate for a member whose certificate is from an earlier CA.
     Certify,
@@ -50,7 +50,7 @@ pub struct RequestEnvelope<R> {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ResponseEnvelope {
     pub life: u64,
-    /// The feature level of that process: see `core::level`.
+    /// The responder's feature level. See `core::level`.
     #[serde(default)]
     pub level: u32,
     pub reply: PeerReply,
@@ -63,7 +63,7 @@ pub enum PeerReply {
         leader: Option<NodeId>,
         sightings: Vec<NodeObservation>,
     },
-    /// `None`: there is no data key yet.
+    /// The data key with its id, or `None` if there is no data key yet.
     DataKey(Option<(String, Secret)>),
     Done,
     Admitted(Admitted),
@@ -73,12 +73,12 @@ pub enum PeerReply {
     Removed(RemovedNode),
     /// The join token.
     Token(Secret),
-    /// A certificate and the CA that issued it, DER.
+    /// A certificate and the certificate of its issuing CA, both in DER.
     Certified {
         certificate: Vec<u8>,
         ca: Vec<u8>,
     },
-    /// The reason for a refusal, as a text for users.
+    /// The request was rejected, with a user-facing reason.
     Refused(String),
 }
 

@@ -42,12 +42,12 @@ impl Peers {
         heard.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
     }
 
-    /// This master.
+    /// Returns this master's id.
     pub fn own(&self) -> &NodeId {
         &self.own
     }
 
-    /// Record that another master has dismissed this node.
+    /// Records that another master has rejected this node.
     pub fn record_dismissal(&self, dismissal: Dismissal) {
         self.links.endpoint().set_dismissal(Some(dismissal));
     }
@@ -103,7 +103,7 @@ impl PeerLink for Peers {
     }
 }
 
-/// Masters of the cluster besides `own`, according to this master's state.
+/// Returns the masters other than `own`, according to this master's state.
 fn others(store: &Store, own: &NodeId) -> Vec<NodeId> {
     store.read(|state| {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);

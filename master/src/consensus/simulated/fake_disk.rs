@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Longest sync in milliseconds; each one takes a different time.
+/// Maximum duration of a sync in milliseconds. Each sync takes a random time.
 const SYNC_MS_MAX: u64 = 12;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
-/// Keys with their new values; `None` removes one.
+/// Keys and their new values. `None` removes the key.
 type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An in-memory disk that outlives its voter.
@@ -27,13 +27,13 @@ pub struct FakeDisk {
 
 #[derive(Default)]
 struct Content {
-    /// The data that a reader gets.
+    /// The data visible to readers.
     now: Map,
     /// The data that survives a crash.
     durable: Map,
-    /// The changes between the two, oldest first.
+    /// The batches that are written but not yet durable, oldest first.
     unsynced: Vec<Changes>,
-    /// Batches synced since the beginning, to find the place in `unsynced` again.
+    /// Total number of synced batches, used to convert a sync position into an index in `unsynced`.
     synced: usize,
 }
 
@@ -68,7 +68,7 @@ impl FakeDisk {
         range.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>().into_iter()
     }
 
-    /// Call `done` once everything written before would survive a crash.
+    /// Calls `done` once all earlier writes are durable.
     pub(in super::super) fn sync_then(self: &Arc<Self>, done: Box<dyn FnOnce() + Send>) {
         let upto = {
             let content = self.content();
@@ -87,7 +87,8 @@ impl FakeDisk {
         });
     }
 
-    /// The stored vote, synced or not: its term, and the candidate's Raft id.
+    /// Returns the term and the candidate's Raft id of the stored vote, whether or not it is
+    /// synced.
     pub fn vote(&self) -> Option<(u64, u64)> {
         let bytes = self.get(VOTE_KEY)?;
         let vote: Vote = codec::from_bytes(&bytes).ok()?;
@@ -95,7 +96,7 @@ impl FakeDisk {
         Some((leader.term, leader.node_id))
     }
 
-    /// Simulate a power cut: of the unsynced batches, the first `kept` survive.
+    /// Simulates power loss. Only the first `kept` unsynced batches survive.
     pub fn crash(&self, kept: usize) {
         let mut content = self.content();
         let upto = content.synced + kept.min(content.unsynced.len());
@@ -104,8 +105,8 @@ impl FakeDisk {
         content.now = content.durable.clone();
     }
 
-    /// Simulate damage while the master is down: the key at `position` (modulo their number) is lost,
-    /// and with `tail` all later entries too.
+    /// Simulates corruption while the master is down by deleting the key at `position` (modulo the
+    /// number of keys). With `tail`, all later keys are deleted too.
     pub fn corrupt(&self, position: usize, tail: bool) {
         let mut content = self.content();
         let keys: Vec<Vec<u8>> = content.durable.keys().cloned().collect();
@@ -128,10 +129,10 @@ impl FakeDisk {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// The entries of the log after `index` as they are stored, in order.
+    /// Returns the raw log entries after `index`, in order.
     ///
     /// # Panics
-    /// The log cannot be read, which is a bug in the code that wrote it.
+    /// The log cannot be read, which indicates a bug in the code that wrote it.
     pub fn raw_entries_after(&self, index: u64) -> Vec<(u64, Vec<u8>)> {
         let from = record::key(index, u16::MAX).to_vec();
         let mut entries: Vec<(u64, Vec<u8>)> = Vec::new();
@@ -145,10 +146,10 @@ impl FakeDisk {
         entries
     }
 
-    /// The term and the leader of a stored entry.
+    /// Returns the term and the leader of a stored entry.
     ///
     /// # Panics
-    /// As [`FakeDisk::raw_entries_after`].
+    /// Same as [`FakeDisk::raw_entries_after`].
     pub fn author(index: u64, bytes: Vec<u8>) -> (u64, u64) {
         let parts: Vec<Vec<u8>> = bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect();
         let entry = record::decode(index, &parts).expect("an entry of the log");

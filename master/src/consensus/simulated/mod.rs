@@ -1,8 +1,8 @@
-//! Replaces sled, threads and randomness under a voter in the simulation. The voter itself is
+//! Replaces a voter's sled store, threads and randomness in the simulation. The voter itself is
 //! unchanged: the same log store, snapshots and supervisor run on top.
 //!
-//! Replacements are found by directory, on the thread that registered them, so that opening a voter
-//! is the same call in the simulation and in production; a program that registers none uses none.
+//! Fakes are registered per thread and looked up by directory, so the simulation opens a voter with
+//! the same call as production. A process that registers no fakes uses the real implementations.
 
 mod fake_disk;
 mod pairs;
@@ -34,7 +34,7 @@ pub(super) fn fake_disk(log_dir: &Path) -> Option<Arc<FakeDisk>> {
     PLATTERS.with_borrow(|platters| platters.get(log_dir).cloned())
 }
 
-/// Whether the disk of the voter in `dir` is full.
+/// Returns whether the fake disk of the voter in `dir` is full.
 pub(super) fn is_full(dir: &Path) -> bool {
     fake_disk(&dir.join("log")).is_some_and(|platter| platter.is_full())
 }
@@ -44,8 +44,8 @@ pub(super) fn is_on() -> bool {
     PLATTERS.with_borrow(|platters| !platters.is_empty())
 }
 
-/// The election timeout, chosen here and given to openraft as a range of width one: openraft's own
-/// random generator cannot be seeded.
+/// Picks the election timeout and returns it as a range of width one, because openraft's own random
+/// number generator cannot be seeded.
 pub(super) fn pinned(min: u64, max: u64) -> (u64, u64) {
     if !is_on() || max - min < 2 {
         return (min, max);
@@ -54,14 +54,15 @@ pub(super) fn pinned(min: u64, max: u64) -> (u64, u64) {
     (drawn, drawn + 1)
 }
 
-/// The function that applies an entry: `core::machine::apply`, or the same with an intentional bug.
+/// The function that applies an entry: `core::state_machine::apply`, or a variant with an injected
+/// bug.
 pub type ApplyEntry = fn(&mut State, &Entry) -> Result<Vec<Event>, Rejection>;
 
 impl Consensus {
-    /// [`Consensus::open`] with another state machine.
+    /// Like [`Consensus::open`], but with a custom state machine.
     ///
     /// # Errors
-    /// As [`Consensus::open`].
+    /// Same as [`Consensus::open`].
     pub async fn open_applying(
         config: ConsensusConfig,
         peers: Arc<dyn PeerLink>,

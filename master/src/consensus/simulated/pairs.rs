@@ -1,4 +1,4 @@
-//! Keys and values from disk or memory, as one iterator.
+//! A common iterator over the key-value pairs of a real or fake disk.
 
 use super::super::disk::DiskError;
 
