@@ -1,6 +1,6 @@
 //! Dry runs: where an app would be placed, without changing anything.
 //!
-//! `core::place` computes the placement; this module only collects its input and formats the
+//! `core::scheduler` computes the placement; this module only collects its input and formats the
 //! result.
 
 use crate::api::call::Call;
