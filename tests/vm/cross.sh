@@ -71,10 +71,10 @@ unit_tests() {
 excused=(
     unpack::tests::bombs_and_full_disks_are_named
     store::tests::concurrent_loads_share_layers_and_failures_take_none_away
-    discovery::tests::a_node_with_a_page_answers_for_its_name
+    discovery::tests::a_node_with_a_web_ui_responds_to_its_mdns_name
     discovery::tests::an_announced_node_is_found_without_loopback_and_skipped_interfaces
-    discovery::tests::candidates_are_heard_until_they_go_and_are_no_nodes
-    discovery::tests::who_listens_on_ipv4_alone_is_found_there_and_finds_nothing_else
+    discovery::tests::bootstrap_candidates_are_discovered_separately_from_nodes
+    discovery::tests::an_ipv4_only_node_announces_and_discovers_only_ipv4
 )
 excuse_missing_calls() {
     local log=$1 name missing=0

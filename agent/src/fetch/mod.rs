@@ -76,7 +76,7 @@ pub enum FetchFailure {
 
 /// The agent's fetcher could not be opened.
 #[derive(Debug, Error)]
-#[error("making {}", path.display())]
+#[error("failed to create {}", path.display())]
 pub struct OpenError {
     path: PathBuf,
     #[source]

@@ -227,8 +227,8 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let way = QueryContext { all: false, stream: false, at: IpAddr::V4(Ipv4Addr::LOCALHOST) };
-    let answer = runtime.block_on(Dns::default().answer(bytes, way));
+    let way = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    let answer = runtime.block_on(Dns::default().respond(bytes, way));
     assert!(answer.is_none_or(|answer| answer.len() <= QUERY_BYTES_MAX));
 }
 

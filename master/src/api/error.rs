@@ -528,7 +528,7 @@ mod tests {
             (
                 ApiError::Propose(ProposeError::Unavailable("no space left on device".into())),
                 503,
-                r#"{"message":"the log did not take the command: no space left on device"}"#,
+                r#"{"message":"failed to commit the change: no space left on device"}"#,
             ),
             (
                 ApiError::Propose(ProposeError::NotLeader),

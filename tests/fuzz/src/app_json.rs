@@ -18,7 +18,7 @@ pub fn app_json(data: &[u8]) {
     let _ = parse::app_updates(&body);
     let _ = parse::enforce_role(&body);
     if let Ok(update) = parse::group_update(&body) {
-        let _ = group::check_alone(&update);
+        let _ = group::check_exclusive(&update);
         let _ = group::define(&update, &GroupId::new("/g"), &Group::default(), NOW);
     }
     pod_json(&body);

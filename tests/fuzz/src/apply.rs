@@ -4,7 +4,7 @@
 use crate::bench::{Bench, agent, health_check};
 use crate::choices::Choices;
 use crate::normalize::{normalize, resolve_id};
-use bramble_core::command::{AppChange, Command, GroupChange, Placed};
+use bramble_core::command::{AppChange, Command, GroupChange, InstancePlacement};
 use bramble_core::state_machine;
 use bramble_core::model::*;
 use bramble_protocol::codec;
@@ -189,8 +189,8 @@ fn group_change(choices: &mut Choices<'_>) -> GroupChange {
     }
 }
 
-fn placed(state: &State, choices: &mut Choices<'_>) -> Placed {
-    Placed {
+fn placed(state: &State, choices: &mut Choices<'_>) -> InstancePlacement {
+    InstancePlacement {
         instance_id: instance(state, choices),
         agent_id: agent_id(choices),
         ports: choices.some(3, |choices| 31_000 + u16::from(choices.byte() % 8)),

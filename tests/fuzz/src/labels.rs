@@ -1,7 +1,7 @@
 //! Parses arbitrary text as labels, one `NAME=VALUE` per line. Nothing may panic, and a route must
 //! match its own paths.
 
-use bramble_core::labels::doubt;
+use bramble_core::labels::label_warning;
 use bramble_core::services::HttpRoute;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub fn labels(data: &[u8]) {
     let labels: BTreeMap<String, String> =
         lines.map(|(name, value)| (name.to_string(), value.to_string())).collect();
     for (name, value) in &labels {
-        let _ = doubt(name, value);
+        let _ = label_warning(name, value);
     }
     for index in 0..2 {
         let Some(route) = HttpRoute::of(&labels, index) else { continue };

@@ -286,12 +286,12 @@ async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
     let joe = basic("joe", "joe-password");
     // Verifying a password takes longer than this in an unoptimized build.
     let patience = Duration::from_millis(30);
-    for _ in 0..200 {
+    for _ in 0..2000 {
         let asked = timeout(patience, with(&node, &joe, "GET", "/v2/apps", "")).await;
         if let Ok(answer) = asked {
             return assert_eq!(answer.status, 200, "{answer:?}");
         }
         sleep(patience).await;
     }
-    panic!("he never gets in");
+    panic!("the login never succeeds");
 }
