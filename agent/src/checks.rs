@@ -66,7 +66,7 @@ pub trait CommandRunner: Send + Sync + 'static {
 
 impl Checks {
     /// Starts probing every check of a running task.
-    pub fn begin<P: CommandRunner>(
+    pub fn start<P: CommandRunner>(
         performer: Arc<P>,
         assignment: Arc<Assignment>,
         ip: Option<String>,
@@ -76,7 +76,7 @@ impl Checks {
         let (found, results) = mpsc::channel(RESULTS_MAX);
         let mut checks = Self::resume(&assignment.spec, resumed, results);
         let ready: Vec<bool> = checks.reported.readiness.iter().map(|r| r.ready).collect();
-        let prober = Prober { driver: performer, assignment, ip, gate, found };
+        let prober = Prober { driver: performer, assignment, ip, permits: gate, results: found };
         prober.spawn_all(&ready, &mut checks.probing);
         checks
     }
@@ -94,7 +94,7 @@ impl Checks {
             {
                 told
             }
-            _ => fresh(spec, resumed.healthy),
+            _ => initial_report(spec, resumed.healthy),
         };
         let resumed_health =
             |h: &HealthReport| CheckHealth::resumed(h.alive, h.consecutive_failures);
@@ -116,7 +116,7 @@ impl Checks {
     }
 
     /// Stops probing. `next` yields no further events.
-    pub fn end(&mut self) {
+    pub fn stop(&mut self) {
         self.probing.abort_all();
         self.results.close();
         while self.results.try_recv().is_ok() {}
@@ -177,7 +177,7 @@ impl Checks {
 }
 
 /// Returns the state before the first probe, with the task's previous health if known.
-fn fresh(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
+fn initial_report(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
     let health = HealthReport { alive: healthy, ..HealthReport::default() };
     let not_ready =
         |name: &str| ReadinessResult { name: name.to_string(), ready: false, last_response: None };

@@ -63,7 +63,7 @@ pub struct AgentConfig {
     pub insecure_registries: Vec<String>,
     /// Registry credentials in Docker's format.
     pub docker_config: Option<PathBuf>,
-    pub names: DnsAccess,
+    pub dns_access: DnsAccess,
     /// Clients that may connect to this node's service ports.
     pub service_ports: PortExposure,
     /// Each log file is rotated at this size in bytes.

@@ -51,24 +51,24 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Gateway {
     run_dir: PathBuf,
-    names: DnsAccess,
+    dns_access: DnsAccess,
     services: PortExposure,
     /// Name of the nftables table that holds the service port rules.
-    rules: String,
+    nft_table: String,
     table: watch::Sender<NumberedTable>,
     certificates: watch::Sender<BTreeMap<String, Secret>>,
     cache: Arc<GatewayCache>,
-    followed: Arc<Mutex<ServiceUpdateAssembler>>,
+    assembler: Arc<Mutex<ServiceUpdateAssembler>>,
     /// The bridge address, which containers use as their DNS server, and the subnet's prefix
     /// length.
     bridge: watch::Sender<Option<(Ipv4Addr, u8)>>,
     /// Whether a task holds the DNS port. If so, the gateway releases that port on all addresses.
     yields_dns_port: watch::Sender<bool>,
-    listens: watch::Sender<DnsListeners>,
+    dns_listeners: watch::Sender<DnsListeners>,
     /// Service ports in use by other processes on this host.
     occupied: watch::Sender<Vec<u16>>,
     /// Sequence number of the service table that the gateway currently routes by.
-    serves: watch::Sender<u64>,
+    applied_table: watch::Sender<u64>,
     /// Whether the current leader numbers its tables. Older versions do not understand the
     /// acknowledgement.
     numbered: watch::Sender<bool>,
@@ -104,7 +104,7 @@ impl Gateway {
     /// Creates the node's gateway state. `data` is the agent's directory.
     pub fn open(config: &AgentConfig, data: &Path, node: &NodeKey) -> Gateway {
         let rules = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
-        let (names, services) = (config.names, config.service_ports);
+        let (names, services) = (config.dns_access, config.service_ports);
         Self::new(config.run_dir.clone(), (names, services), rules, GatewayCache::new(data, node))
     }
 
@@ -116,18 +116,18 @@ impl Gateway {
     ) -> Gateway {
         Gateway {
             run_dir,
-            names,
+            dns_access: names,
             services,
-            rules,
+            nft_table: rules,
             table: watch::Sender::new(NumberedTable { table: kept.table(), number: 0 }),
             certificates: watch::Sender::new(kept.certificates()),
             cache: Arc::new(kept),
-            followed: Arc::default(),
+            assembler: Arc::default(),
             bridge: watch::Sender::default(),
             yields_dns_port: watch::Sender::default(),
-            listens: watch::Sender::default(),
+            dns_listeners: watch::Sender::default(),
             occupied: watch::Sender::default(),
-            serves: watch::Sender::default(),
+            applied_table: watch::Sender::default(),
             numbered: watch::Sender::default(),
             alert: watch::Sender::default(),
         }
@@ -135,7 +135,7 @@ impl Gateway {
 
     /// Applies a service table update from the leader.
     pub fn update_services(&self, news: ServiceUpdate) {
-        let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.assembler.lock().unwrap_or_else(PoisonError::into_inner);
         self.numbered.send_replace(news.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = news.number.max(1);
@@ -172,7 +172,7 @@ impl Gateway {
     /// Returns the number of the table that the gateway routes by, and whether the leader expects
     /// it to be reported.
     pub fn applied_table(&self) -> (watch::Receiver<u64>, watch::Receiver<bool>) {
-        (self.serves.subscribe(), self.numbered.subscribe())
+        (self.applied_table.subscribe(), self.numbered.subscribe())
     }
 
     /// Serves DNS on the bridge address, which containers on the bridge use as their DNS server.
@@ -184,11 +184,11 @@ impl Gateway {
     /// Returns the DNS server for containers on a bridge with this address, or `None` if the
     /// gateway does not listen there, for example because another process holds the port.
     pub async fn dns_server(&self, address: Ipv4Addr, prefix: u8) -> Option<Ipv4Addr> {
-        if self.names == DnsAccess::Off || *self.yields_dns_port.borrow() {
+        if self.dns_access == DnsAccess::Off || *self.yields_dns_port.borrow() {
             return None;
         }
         self.serve_bridge(address, prefix);
-        let (mut listens, ip) = (self.listens.subscribe(), IpAddr::from(address));
+        let (mut listens, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
         let known =
             listens.wait_for(|listens| listens.at.contains(&ip) || listens.taken.contains(&ip));
         let known = timeout(READY_TIMEOUT, known).await;
@@ -208,7 +208,7 @@ impl Gateway {
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
     pub async fn supervise(self, executable: PathBuf, around: HostState) {
-        if self.names == DnsAccess::Off && self.services == PortExposure::Nobody {
+        if self.dns_access == DnsAccess::Off && self.services == PortExposure::Nobody {
             // Stop a gateway that was started under a previous configuration.
             return self.stop().await;
         }
@@ -221,7 +221,7 @@ impl Gateway {
                 Ok(stream) => self.send_updates(stream, &mut around).await,
                 Err(error) => Err(error),
             };
-            self.listens.send_replace(DnsListeners::default());
+            self.dns_listeners.send_replace(DnsListeners::default());
             if let Err(error) = ended {
                 tracing::warn!(%error, "gateway exited or is not responding, restarting it");
             }
@@ -289,7 +289,7 @@ impl Gateway {
                         continue;
                     }
                     FromGateway::Serves(number) => {
-                        self.serves.send_replace(number);
+                        self.applied_table.send_replace(number);
                         continue;
                     }
                     FromGateway::Alert(alert) => {
@@ -301,7 +301,7 @@ impl Gateway {
                     }
                 };
                 let taken_now = taken.iter().copied().collect();
-                self.listens
+                self.dns_listeners
                     .send_replace(DnsListeners { at: at.into_iter().collect(), taken: taken_now });
                 if taken != known && !taken.is_empty() {
                     tracing::info!(addresses = ?taken, "port 53 is in use by another process, not serving DNS on these \
@@ -344,8 +344,9 @@ impl Gateway {
             let yields = held.borrow_and_update().ports.contains(&DNS_PORT);
             self.yields_dns_port.send_replace(yields);
             let (subnet, own) = (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
-            let silent = yields || self.names == DnsAccess::Off;
-            let names = if silent { Vec::new() } else { dns_addresses(self.names, subnet, &own) };
+            let silent = yields || self.dns_access == DnsAccess::Off;
+            let names =
+                if silent { Vec::new() } else { dns_addresses(self.dns_access, subnet, &own) };
             if told_names.as_ref() != Some(&names) {
                 let said = ToGateway::Names(names.clone());
                 write_frame(&mut send, &said).await.map_err(io::Error::other)?;
@@ -377,7 +378,7 @@ impl Gateway {
         let mut held = held.ports.clone();
         held.sort_unstable();
         NodeNetwork {
-            services: (self.services != PortExposure::Nobody).then(|| self.rules.clone()),
+            services: (self.services != PortExposure::Nobody).then(|| self.nft_table.clone()),
             open_to: self.services,
             reach: reach.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
@@ -406,7 +407,7 @@ impl Gateway {
     /// Stops the gateway if it is running, and removes any nftables rules left by a killed gateway.
     pub async fn stop(&self) {
         self.request_stop().await;
-        remove_table(&self.rules).await;
+        remove_table(&self.nft_table).await;
     }
 
     async fn request_stop(&self) {

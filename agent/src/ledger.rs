@@ -36,7 +36,7 @@ pub enum LedgerError {
         source: sled::Error,
     },
     #[error("the ledger's contents differ from the last acknowledged write")]
-    Changed,
+    ChecksumMismatch,
     #[error("failed to access {}", path.display())]
     File {
         path: PathBuf,
@@ -46,7 +46,7 @@ pub enum LedgerError {
     #[error("failed to read the ledger")]
     Read(#[source] sled::Error),
     #[error("a ledger record has an unrecognized key of {0} bytes")]
-    ForeignKey(usize),
+    UnknownKey(usize),
     #[error("failed to decode a ledger record")]
     Decode(#[source] bramble_protocol::codec::CodecError),
     #[error("failed to encode a ledger record")]
@@ -61,7 +61,7 @@ pub enum LedgerError {
     Closed,
     /// A failed batch. The cause is logged where it occurred and shared by all writes in the batch.
     #[error("ledger write failed: {0}")]
-    Refused(Arc<LedgerError>),
+    WriteFailed(Arc<LedgerError>),
 }
 
 /// A handle to the ledger's thread. The database closes when it is dropped.
@@ -105,8 +105,8 @@ impl Ledger {
             return Ok(());
         }
         let (done, result) = oneshot::channel();
-        self.send(Request::Try { changes, done })?;
-        result.await.map_err(|_| LedgerError::Closed)?.map_err(LedgerError::Refused)
+        self.send(Request::Write { changes, done })?;
+        result.await.map_err(|_| LedgerError::Closed)?.map_err(LedgerError::WriteFailed)
     }
 
     /// Writes changes that must not be lost, retrying for as long as the disk fails. `durable` runs
@@ -116,7 +116,7 @@ impl Ledger {
         changes: Vec<Change>,
         durable: impl FnOnce() + Send + 'static,
     ) -> Result<(), LedgerError> {
-        self.send(Request::Must { changes, durable: Box::new(durable) })
+        self.send(Request::WriteWithRetry { changes, durable: Box::new(durable) })
     }
 
     fn send(&self, request: Request) -> Result<(), LedgerError> {

@@ -42,7 +42,7 @@ enum PeerError {
     #[error("the peer stopped reading")]
     Stalled,
     #[error("local request failed")]
-    Own(#[from] StreamError),
+    Local(#[from] StreamError),
 }
 
 /// Serves requests from other nodes.
@@ -51,7 +51,7 @@ pub struct PeerServer {
     /// This node's name, for messages.
     name: String,
     /// Set if this node may send user requests to itself. These normally come from a master.
-    own: Option<(NodeId, Arc<Streams>)>,
+    local_streams: Option<(NodeId, Arc<Streams>)>,
     requests: Arc<Semaphore>,
     blobs: Semaphore,
 }
@@ -59,19 +59,19 @@ pub struct PeerServer {
 impl PeerServer {
     pub fn new(images: Arc<Images>, name: String) -> Self {
         let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
-        Self { images, name, own: None, requests, blobs: Semaphore::new(BLOBS_MAX) }
+        Self { images, name, local_streams: None, requests, blobs: Semaphore::new(BLOBS_MAX) }
     }
 
     /// Serves requests from `node`, which is this node itself, in the same way as requests from the
     /// leader.
     pub fn with_local_requests(self, node: NodeId, streams: Arc<Streams>) -> Self {
-        Self { own: Some((node, streams)), ..self }
+        Self { local_streams: Some((node, streams)), ..self }
     }
 
     /// Serves requests on one link until it closes.
     pub async fn serve(self: &Arc<Self>, link: Link) {
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
-        let own = self.own.as_ref().filter(|(node, _)| Some(node) == peer);
+        let own = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer);
         let own = own.map(|(_, streams)| streams.clone());
         let mut serving = JoinSet::new();
         loop {

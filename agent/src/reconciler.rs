@@ -63,7 +63,7 @@ pub enum ReconcileError {
     #[error("failed to encrypt the secrets of an assignment set")]
     Seal(#[source] SealError),
     #[error("the reconciler has stopped")]
-    Gone,
+    Stopped,
 }
 
 /// The outcome of applying an assignment set.
@@ -124,7 +124,7 @@ pub(crate) enum TaskEvent {
         /// The container that failed, if the task is a pod.
         container: Option<String>,
     },
-    Ended {
+    Exited {
         terminal: TerminalStatus,
         durable: oneshot::Sender<()>,
     },
@@ -136,10 +136,10 @@ pub struct Reconciler<P: Driver> {
     driver: Arc<P>,
     ledger: Ledger,
     task_table: TaskTable,
-    roster: Arc<TaskStates>,
+    task_states: Arc<TaskStates>,
     outbox: Arc<Outbox>,
-    held: watch::Sender<Allocated>,
-    gates: Arc<ConcurrencyLimits>,
+    allocated: watch::Sender<Allocated>,
+    limits: Arc<ConcurrencyLimits>,
     controls: BTreeMap<TaskId, TaskControls>,
     runners: JoinSet<()>,
     sweeping: Option<tokio::task::AbortHandle>,
@@ -147,10 +147,10 @@ pub struct Reconciler<P: Driver> {
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
     /// Set by `bramble down`, after which no task is started.
-    down: bool,
+    shutting_down: bool,
     all_ended: Vec<oneshot::Sender<()>>,
     /// Tasks whose terminal status is not yet persisted, or whose files are not yet removed.
-    leaving: BTreeSet<TaskId>,
+    terminating: BTreeSet<TaskId>,
     /// Containers without an assignment that are being stopped.
     discarding: BTreeSet<TaskId>,
     connectivity: Connectivity,
@@ -167,25 +167,25 @@ impl<P: Driver> Reconciler<P> {
     ) -> (Self, ReconcilerHandle) {
         let book = TaskTable::new(&contents, boot_id);
         let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let (held, held_watch) = watch::channel(book.held());
+        let (held, held_watch) = watch::channel(book.allocated());
         let (given_up, removed) = ReleasedVolumes::new();
         let mut reconciler = Self {
             driver: performer,
             ledger,
             task_table: book,
-            roster: Arc::default(),
+            task_states: Arc::default(),
             outbox: Arc::new(Outbox::new(contents.statuses)),
-            held,
-            gates: Arc::new(ConcurrencyLimits::new()),
+            allocated: held,
+            limits: Arc::new(ConcurrencyLimits::new()),
             controls: BTreeMap::new(),
             runners: JoinSet::new(),
             sweeping: None,
             released_volumes: given_up,
             events,
             sender: sender.clone(),
-            down: false,
+            shutting_down: false,
             all_ended: Vec::new(),
-            leaving: BTreeSet::new(),
+            terminating: BTreeSet::new(),
             discarding: BTreeSet::new(),
             connectivity: Connectivity::new(),
         };
@@ -194,7 +194,7 @@ impl<P: Driver> Reconciler<P> {
             events: sender,
             outbox: Arc::clone(&reconciler.outbox),
             held: held_watch,
-            roster: Arc::clone(&reconciler.roster),
+            roster: Arc::clone(&reconciler.task_states),
             removed,
         };
         (reconciler, handle)
@@ -202,7 +202,7 @@ impl<P: Driver> Reconciler<P> {
 
     /// Prevents any task from starting, for `bramble down` when no agent is running.
     pub fn disable_starts(&mut self) {
-        self.down = true;
+        self.shutting_down = true;
     }
 
     /// Reconciles until `leave` is cancelled. Containers keep running without the agent.
@@ -250,7 +250,7 @@ impl<P: Driver> Reconciler<P> {
             Event::VolumesRemoved(gone) => self.volumes_removed(gone),
             Event::Devices(here) => self.stop_tasks_with_missing_devices(&here),
             Event::StopAll { done } => {
-                self.down = true;
+                self.shutting_down = true;
                 self.all_ended.push(done);
                 self.stop_everything();
             }
@@ -271,7 +271,7 @@ impl<P: Driver> Reconciler<P> {
                 AssignmentDiff::Gap => return Ok(ApplyOutcome::Gap),
                 AssignmentDiff::Change { put, remove } => (put, remove),
             };
-        if self.down {
+        if self.shutting_down {
             remove.retain(|id| !self.keeps_for_boot(id, &put));
             remove.extend(self.superseded_by(&put));
         }
@@ -285,7 +285,8 @@ impl<P: Driver> Reconciler<P> {
             // The leader has reports from this task, but this node has no record of it. Restarting
             // it under the same ID would silently repeat a job run, so report it as killed and let
             // the leader decide.
-            if !self.task_table.continue_after(&id, sequence) && self.roster.state_of(&id).is_none()
+            if !self.task_table.continue_after(&id, sequence)
+                && self.task_states.state_of(&id).is_none()
             {
                 let (durable, _) = oneshot::channel();
                 self.report_terminal(
@@ -311,8 +312,8 @@ impl<P: Driver> Reconciler<P> {
             TaskEvent::Running { ip, version } => {
                 let size = Some(SizeReport { version, refused: None });
                 self.report(id, TaskState::Running, running_update(ip, size), || {});
-                if self.roster.state_of(id) == Some(ObservedState::Starting) {
-                    self.roster.set(id, ObservedState::Running);
+                if self.task_states.state_of(id) == Some(ObservedState::Starting) {
+                    self.task_states.set(id, ObservedState::Running);
                 }
             }
             TaskEvent::Resized(size) => {
@@ -325,21 +326,21 @@ impl<P: Driver> Reconciler<P> {
             }
             TaskEvent::Containers { containers, healthy, probes } => {
                 let ended = containers.iter().filter(|c| c.state.is_terminal());
-                self.roster.end_containers(id, ended.map(|container| container.name.as_str()));
+                self.task_states.end_containers(id, ended.map(|container| container.name.as_str()));
                 if self.task_table.pod_status_changed(id, &containers, healthy) {
                     let news = StatusUpdate { containers, healthy, probes: Some(probes), ..plain };
                     self.report(id, TaskState::Running, news, || {});
                 }
             }
             TaskEvent::Unhealthy { container } => self.stop_unhealthy(id, container),
-            TaskEvent::Ended { terminal, durable } => {
-                self.leaving.insert(id.clone());
+            TaskEvent::Exited { terminal, durable } => {
+                self.terminating.insert(id.clone());
                 self.report_terminal(id, terminal, durable);
                 self.converge();
                 self.sweep();
             }
             TaskEvent::Cleaned => {
-                self.leaving.remove(id);
+                self.terminating.remove(id);
                 if self.discarding.remove(id) {
                     self.converge();
                 }
@@ -380,7 +381,7 @@ impl<P: Driver> Reconciler<P> {
         });
         self.update_backoff(id);
         self.controls.remove(id);
-        self.roster.set(id, ObservedState::Ended);
+        self.task_states.set(id, ObservedState::Exited);
     }
 
     /// Assigns a report its sequence number, writes it to the ledger, queues it in the outbox, then
@@ -438,14 +439,14 @@ impl<P: Driver> Reconciler<P> {
                 (id.clone(), wanted)
             })
             .collect();
-        for action in converge(&wanted, &self.roster.snapshot()) {
+        for action in converge(&wanted, &self.task_states.snapshot()) {
             self.perform(action);
         }
     }
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Start(_) if self.down => {}
+            Action::Start(_) if self.shutting_down => {}
             Action::Start(id) => {
                 // If another task holds the volume, its exit triggers the next pass.
                 let ready =
@@ -474,7 +475,7 @@ impl<P: Driver> Reconciler<P> {
         seen: ObservedState,
     ) {
         let id = assignment.task_id.clone();
-        let ran = self.task_table.facts.get(&id).is_some_and(|facts| facts.ran);
+        let ran = self.task_table.records.get(&id).is_some_and(|facts| facts.ran);
         let fresh = matches!(origin, Origin::Fresh);
         let assignment =
             if ran && fresh { disconnected::without_downloads(assignment) } else { assignment };
@@ -486,12 +487,12 @@ impl<P: Driver> Reconciler<P> {
             orders: heard,
             assigned,
             events: self.sender.clone(),
-            gates: Arc::clone(&self.gates),
+            gates: Arc::clone(&self.limits),
             lease: self.connectivity.lease.subscribe(),
         };
         self.controls.insert(id.clone(), TaskControls { orders, assigned: assign });
-        self.roster.set(&id, seen);
-        self.roster.set_containers(&life.assignment);
+        self.task_states.set(&id, seen);
+        self.task_states.set_containers(&life.assignment);
         self.runners.spawn(life.run_to_completion(origin));
     }
 
@@ -510,7 +511,7 @@ impl<P: Driver> Reconciler<P> {
     fn stop(&mut self, id: &TaskId, order: StopRequest) {
         let Some(controls) = self.controls.get(id) else { return };
         controls.orders.send_replace(Some(order.clone()));
-        self.roster.set(id, ObservedState::Stopping);
+        self.task_states.set(id, ObservedState::Stopping);
         if let Some(reason) = order.reason {
             let changes = self.task_table.record_stop_reason(id, &reason);
             self.persist(changes);
@@ -518,7 +519,7 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn stop_everything(&mut self) {
-        for (id, seen) in self.roster.snapshot() {
+        for (id, seen) in self.task_states.snapshot() {
             if matches!(seen, ObservedState::Starting | ObservedState::Running) {
                 let assignment = self.task_table.assignments.get(&id);
                 let grace_ms = assignment.map_or(0, |a| a.spec.kill_grace_ms);
@@ -529,8 +530,8 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn notify_if_all_stopped(&mut self) {
-        let over = self.roster.snapshot().values().all(|seen| *seen == ObservedState::Ended);
-        if self.down && over && self.leaving.is_empty() {
+        let over = self.task_states.snapshot().values().all(|seen| *seen == ObservedState::Exited);
+        if self.shutting_down && over && self.terminating.is_empty() {
             for done in self.all_ended.drain(..) {
                 // The caller may have stopped waiting.
                 let _ = done.send(());
@@ -539,7 +540,7 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn forget(&mut self, id: &TaskId) {
-        self.roster.remove(id);
+        self.task_states.remove(id);
         self.connectivity.forget(id);
         let (keys, changes) = self.task_table.forget(id);
         let outbox = Arc::clone(&self.outbox);
@@ -549,8 +550,8 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn publish_held(&self) {
-        let held = self.task_table.held();
-        self.held.send_if_modified(|old| {
+        let held = self.task_table.allocated();
+        self.allocated.send_if_modified(|old| {
             let modified = *old != held;
             *old = held;
             modified
@@ -563,7 +564,7 @@ impl<P: Driver> Reconciler<P> {
             return;
         }
         let mut keep = self.task_table.assigned_ids();
-        keep.extend(self.roster.active_ids());
+        keep.extend(self.task_states.active_ids());
         let performer = Arc::clone(&self.driver);
         self.sweeping = Some(self.runners.spawn(async move { performer.sweep(keep).await }));
     }

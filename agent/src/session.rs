@@ -231,7 +231,7 @@ async fn session(
         others.map(|other| other.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
-    agent.reach = address::reach(advertised, &near(), &speaker.reach.borrow());
+    agent.reach = address::advertised_address(advertised, &near(), &speaker.reach.borrow());
     speaker.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(told)?;
@@ -250,7 +250,7 @@ async fn session(
     let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
         speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
-    let look = |known: &AdvertisedAddress| address::reach(advertised, &near(), known);
+    let look = |known: &AdvertisedAddress| address::advertised_address(advertised, &near(), known);
     let reach = Some(&look as messages::DetectAddress<'_>);
     speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);

@@ -441,8 +441,8 @@ impl Settings {
         }
         Ok(Some(AcmeServer {
             directory: directory.to_string(),
-            mail: mail.map(str::to_string),
-            authority,
+            email: mail.map(str::to_string),
+            ca_file: authority,
         }))
     }
 

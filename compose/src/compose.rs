@@ -45,13 +45,13 @@ pub(crate) fn translate(
     let mut root = yaml::read(text)?;
     let mut notes = Notes::default();
     let mut variables = Variables::new(variable);
-    variables.fill(&mut root)?;
+    variables.interpolate(&mut root)?;
     for name in &variables.unset {
         notes.list(Topic::Unset, name);
     }
     let root = with_services(root)?;
     other_keys(&root, &mut notes);
-    let services = root.get("services").and_then(Node::table).unwrap_or_default();
+    let services = root.get("services").and_then(Node::mapping).unwrap_or_default();
     if services.is_empty() || services.len() > SERVICES_MAX {
         let problem = format!("expected 1 to {SERVICES_MAX} services");
         return Err(TranslateError::at("services", problem));
@@ -93,11 +93,11 @@ fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError 
 
 /// Normalizes the root. Version 1 Compose files have their services at the top level.
 fn with_services(root: Node) -> Result<Node, TranslateError> {
-    let Some(entries) = root.table() else {
+    let Some(entries) = root.mapping() else {
         let problem = format!("expected a top-level `services:` key, found {}", root.kind());
         return Err(TranslateError::at("the file", problem));
     };
-    if root.get("services").is_some_and(|services| services.table().is_none()) {
+    if root.get("services").is_some_and(|services| services.mapping().is_none()) {
         return Err(TranslateError::at(
             "services",
             "expected a mapping of service names to definitions",
@@ -119,11 +119,11 @@ fn with_services(root: Node) -> Result<Node, TranslateError> {
     }
     let line = root.line;
     let services = ("services".to_string(), root);
-    Ok(Node { line, value: Value::Table(vec![services]) })
+    Ok(Node { line, value: Value::Mapping(vec![services]) })
 }
 
 fn other_keys(root: &Node, notes: &mut Notes) {
-    for (key, node) in root.table().unwrap_or_default() {
+    for (key, node) in root.mapping().unwrap_or_default() {
         if key == "include" {
             notes.list(Topic::ExternalFiles, "include");
         } else if key == "models" {
@@ -132,7 +132,7 @@ fn other_keys(root: &Node, notes: &mut Notes) {
             notes.add(format!("line {}: unknown Compose key {key}: ignored", node.line));
         }
     }
-    let networks = root.get("networks").and_then(Node::table).unwrap_or_default();
+    let networks = root.get("networks").and_then(Node::mapping).unwrap_or_default();
     for (name, _) in networks.iter().filter(|(name, _)| name != "default") {
         notes.list(Topic::Networks, format!("network {name}"));
     }

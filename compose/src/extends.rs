@@ -44,7 +44,7 @@ pub(crate) fn extended(
 fn merge(base: Node, own: Node) -> Node {
     let line = own.line;
     let value = match (base.value, own.value) {
-        (Value::Table(mut entries), Value::Table(more)) => {
+        (Value::Mapping(mut entries), Value::Mapping(more)) => {
             for (name, value) in more {
                 let known = entries.iter().position(|(known, _)| *known == name);
                 let value = match known.map(|at| entries.remove(at).1) {
@@ -53,17 +53,17 @@ fn merge(base: Node, own: Node) -> Node {
                 };
                 entries.push((name, value));
             }
-            Value::Table(entries)
+            Value::Mapping(entries)
         }
         (Value::List(mut items), Value::List(more)) => {
             items.extend(more);
             Value::List(items)
         }
         // Variables and labels may be a mapping in one service and a list in the other.
-        (Value::Table(entries), Value::List(more)) => {
+        (Value::Mapping(entries), Value::List(more)) => {
             Value::List(entries.into_iter().map(pair).chain(more).collect())
         }
-        (Value::List(mut items), Value::Table(more)) => {
+        (Value::List(mut items), Value::Mapping(more)) => {
             items.extend(more.into_iter().map(pair));
             Value::List(items)
         }

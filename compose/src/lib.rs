@@ -33,7 +33,7 @@ mod yaml_limits;
 
 pub use env_file::parse_env_file;
 pub use error::TranslateError;
-pub use service_ports::{clashes, service_ports};
+pub use service_ports::{port_conflicts, service_ports};
 
 use app::AppDraft;
 use notes::{Notes, Topic};
@@ -115,7 +115,7 @@ pub fn project_name(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<String>, TranslateError> {
     let mut root = yaml::read(plain(text)?)?;
-    variables::Variables::new(variable).fill(&mut root)?;
+    variables::Variables::new(variable).interpolate(&mut root)?;
     Ok(root
         .get("name")
         .and_then(yaml::Node::text)
@@ -144,7 +144,7 @@ pub fn compose(
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
 /// comments or other Docker commands. Also accepts `podman` and `nerdctl`.
 pub fn looks_like_run(text: &str) -> bool {
-    plain(text).is_ok_and(run::begins)
+    plain(text).is_ok_and(run::starts_with_run)
 }
 
 /// Checks the input size and strips a byte order mark.

@@ -13,7 +13,7 @@ const SECRETS: &str = "/run/secrets";
 
 impl AppDraft {
     pub(crate) fn port(&mut self, port: &Node, place: &str) -> Result<(), TranslateError> {
-        if port.table().is_none() {
+        if port.mapping().is_none() {
             return self.apply_option("publish", text(port, place)?, place);
         }
         let get = |key: &str| port.get(key).and_then(Node::text).unwrap_or_default();
@@ -28,7 +28,7 @@ impl AppDraft {
     }
 
     pub(crate) fn device(&mut self, device: &Node, place: &str) -> Result<(), TranslateError> {
-        if device.table().is_none() {
+        if device.mapping().is_none() {
             return self.apply_option("device", text(device, place)?, place);
         }
         let get = |key: &str| device.get(key).and_then(Node::text);
@@ -43,7 +43,7 @@ impl AppDraft {
         place: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
-        let mut mount = match volume.table() {
+        let mut mount = match volume.mapping() {
             None => Mount::short(text(volume, place)?),
             Some(_) => long_mount(volume),
         };
@@ -157,7 +157,7 @@ pub(crate) fn pairs(
                 pairs.push(text(item, place)?.to_string());
             }
         }
-        Value::Table(entries) => {
+        Value::Mapping(entries) => {
             for (name, value) in entries {
                 pair(name, value, &format!("{place}.{name}"), separator, &mut pairs)?;
             }
@@ -186,7 +186,7 @@ fn pair(
             }
         }
         // A `ulimits` entry with soft and hard limits.
-        Value::Table(_) => {
+        Value::Mapping(_) => {
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));
             let (soft, hard) =

@@ -21,9 +21,9 @@ const PROMPTS: [char; 4] = ['$', '#', '%', '>'];
 /// Maximum number of commands examined per line.
 const ENGINES_MAX: usize = 10;
 /// Maximum number of containers in one input.
-const LINES_MAX: usize = 100;
+const CONTAINERS_MAX: usize = 100;
 /// Maximum characters of a name before a numeric suffix is added.
-const FIRST_MAX: usize = 50;
+const NAME_PREFIX_MAX: usize = 50;
 
 /// Translates all `docker run` commands in a text.
 pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
@@ -31,8 +31,8 @@ pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
     if runs.is_empty() {
         return Err(TranslateError::NoRun);
     }
-    if runs.len() > LINES_MAX {
-        let problem = format!("more than {LINES_MAX} containers: paste fewer at once");
+    if runs.len() > CONTAINERS_MAX {
+        let problem = format!("more than {CONTAINERS_MAX} containers: paste fewer at once");
         return Err(TranslateError::at("the text", problem));
     }
     let mut drafts: Vec<AppDraft> = Vec::new();
@@ -41,8 +41,8 @@ pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
         // Unnamed containers are named after their image, so names may collide.
         let is_used = |name: &str| drafts.iter().any(|other| other.id() == id("", name));
         if is_used(&draft.name) {
-            let first: String = draft.name.chars().take(FIRST_MAX).collect();
-            let mut names = (2..=LINES_MAX + 1).map(|number| format!("{first}-{number}"));
+            let first: String = draft.name.chars().take(NAME_PREFIX_MAX).collect();
+            let mut names = (2..=CONTAINERS_MAX + 1).map(|number| format!("{first}-{number}"));
             draft.name = names.find(|name| !is_used(name)).unwrap_or_default();
         }
         drafts.push(draft);
@@ -75,7 +75,7 @@ pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
 }
 
 /// Returns whether a text starts with Docker commands, one of which is `run`.
-pub(crate) fn begins(text: &str) -> bool {
+pub(crate) fn starts_with_run(text: &str) -> bool {
     let text = without_prompts(text);
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     for line in lines.filter(|line| !line.trim().is_empty()) {

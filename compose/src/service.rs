@@ -49,7 +49,7 @@ pub(crate) fn draft(
     file: &ComposeFile<'_>,
 ) -> Result<AppDraft, TranslateError> {
     let place = format!("services.{name}");
-    let Some(entries) = service.table() else {
+    let Some(entries) = service.mapping() else {
         let problem =
             format!("expected a mapping with keys such as `image: ...`, found {}", service.kind());
         return Err(TranslateError::at(&place, problem));
@@ -237,7 +237,7 @@ impl AppDraft {
 
     /// Adds the service's aliases from all of its networks.
     fn add_network_aliases(&mut self, value: &Node) {
-        let named = value.table().unwrap_or_default();
+        let named = value.mapping().unwrap_or_default();
         for aliases in named.iter().filter_map(|(_, network)| network.get("aliases")) {
             self.aliases.extend(aliases.texts().into_iter().map(str::to_string));
         }
@@ -249,7 +249,7 @@ impl AppDraft {
         place: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
-        let table = value.table().unwrap_or_default();
+        let table = value.mapping().unwrap_or_default();
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
             if file.shared("services", name).is_none() {
@@ -275,7 +275,7 @@ impl AppDraft {
     }
 
     fn healthcheck(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
-        for (key, value) in value.table().unwrap_or_default() {
+        for (key, value) in value.mapping().unwrap_or_default() {
             let place = format!("{place}.{key}");
             match key.as_str() {
                 "test" => self.test(value, &place)?,

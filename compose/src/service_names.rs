@@ -15,21 +15,21 @@ const NAMES_MAX: usize = 8;
 
 /// A set of service ports with their protocols, such as those already assigned to apps in this
 /// input.
-type Taken = BTreeSet<(u16, &'static str)>;
+type PortSet = BTreeSet<(u16, &'static str)>;
 
 /// Adds port mappings to each app, and host entries for the other apps.
 pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
     let several = drafts.len() > 1;
     let waited: BTreeSet<String> = drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
-    let mut taken = Taken::new();
+    let mut taken = PortSet::new();
     for draft in drafts.iter_mut() {
-        draft.open_published(&mut taken);
+        draft.add_published_mappings(&mut taken);
     }
     for draft in drafts.iter_mut() {
         let is_waited = waited.contains(&draft.id());
         let needed = draft.needed(&mentioned, several, is_waited);
-        draft.open_inner(&needed, &mut taken, several);
+        draft.add_internal_mappings(&needed, &mut taken, several);
         if is_waited && draft.port_mappings.is_empty() && !draft.host_network {
             notes.list(Topic::Portless, &draft.name);
         }
@@ -81,7 +81,7 @@ impl AppDraft {
     }
 
     /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
-    fn open_published(&mut self, taken: &mut Taken) {
+    fn add_published_mappings(&mut self, taken: &mut PortSet) {
         let many = self.instances.is_some_and(|instances| instances > 1);
         for port in std::mem::take(&mut self.published) {
             let service = Some(port.host).filter(|host| *host != 0);
@@ -102,8 +102,8 @@ impl AppDraft {
     }
 
     /// Returns the ports that other containers need to reach.
-    fn needed(&self, mentioned: &Ports, several: bool, is_waited: bool) -> Taken {
-        let mut needed: Taken =
+    fn needed(&self, mentioned: &Ports, several: bool, is_waited: bool) -> PortSet {
+        let mut needed: PortSet =
             self.exposed.iter().map(|port| (port.container_port, port.protocol)).collect();
         if several {
             let texts = self.names().filter_map(|name| mentioned.get(name)).flatten();
@@ -121,7 +121,7 @@ impl AppDraft {
     }
 
     /// Adds cluster-internal port mappings for the other apps.
-    fn open_inner(&mut self, needed: &Taken, taken: &mut Taken, several: bool) {
+    fn add_internal_mappings(&mut self, needed: &PortSet, taken: &mut PortSet, several: bool) {
         for (port, protocol) in needed {
             let reached =
                 |door: &PortMapping| door.container_port == *port && door.service == Some(*port);

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Returns a note for each service port that already belongs to another app.
-pub fn clashes(apps: &[Value], taken: &BTreeMap<u16, String>) -> Vec<String> {
+pub fn port_conflicts(apps: &[Value], taken: &BTreeMap<u16, String>) -> Vec<String> {
     let own = |app: &Value| app.get("id").and_then(Value::as_str).unwrap_or_default().to_string();
     let ids: Vec<String> = apps.iter().map(own).collect();
     let mut notes = Vec::new();
@@ -43,8 +43,8 @@ mod tests {
         let app =
             |id: &str| json!({"id": id, "container": {"portMappings": [{"servicePort": 5432}]}});
         let taken = BTreeMap::from([(5432, "/shop/db".to_string())]);
-        assert_eq!(clashes(&[app("/shop/db")], &taken), Vec::<String>::new());
-        let notes = clashes(&[app("/blog/db")], &taken);
+        assert_eq!(port_conflicts(&[app("/shop/db")], &taken), Vec::<String>::new());
+        let notes = port_conflicts(&[app("/blog/db")], &taken);
         assert!(notes.len() == 1 && notes[0].contains("5432") && notes[0].contains("/shop/db"));
         assert_eq!(service_ports(&json!({"portDefinitions": [{"port": 0}, {"port": 80}]})), [80]);
     }

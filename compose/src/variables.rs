@@ -23,7 +23,7 @@ impl<'a> Variables<'a> {
 
     /// Interpolates variables in a YAML node and its descendants. Skips `x-...` extension keys,
     /// which have no effect.
-    pub(crate) fn fill(&mut self, node: &mut Node) -> Result<(), TranslateError> {
+    pub(crate) fn interpolate(&mut self, node: &mut Node) -> Result<(), TranslateError> {
         let line = node.line;
         match &mut node.value {
             Value::Null => {}
@@ -33,10 +33,10 @@ impl<'a> Variables<'a> {
                     .map_err(|problem| TranslateError::Line { line, problem })?;
             }
             Value::Text(_) => {}
-            Value::List(items) => items.iter_mut().try_for_each(|item| self.fill(item))?,
-            Value::Table(entries) => {
+            Value::List(items) => items.iter_mut().try_for_each(|item| self.interpolate(item))?,
+            Value::Mapping(entries) => {
                 for (_, value) in entries.iter_mut().filter(|(name, _)| !name.starts_with("x-")) {
-                    self.fill(value)?;
+                    self.interpolate(value)?;
                 }
             }
         }

@@ -24,7 +24,7 @@ pub(crate) enum Value {
     Text(String),
     List(Vec<Node>),
     /// A mapping, with its entries in file order.
-    Table(Vec<(String, Node)>),
+    Mapping(Vec<(String, Node)>),
 }
 
 impl Node {
@@ -35,15 +35,15 @@ impl Node {
         }
     }
 
-    pub(crate) fn table(&self) -> Option<&[(String, Node)]> {
+    pub(crate) fn mapping(&self) -> Option<&[(String, Node)]> {
         match &self.value {
-            Value::Table(entries) => Some(entries),
+            Value::Mapping(entries) => Some(entries),
             _ => None,
         }
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
-        let entry = self.table()?.iter().find(|(name, _)| name == key);
+        let entry = self.mapping()?.iter().find(|(name, _)| name == key);
         entry.map(|(_, node)| node).filter(|node| node.value != Value::Null)
     }
 
@@ -62,7 +62,7 @@ impl Node {
             Value::Null => 0,
             Value::Text(text) => text.len(),
             Value::List(items) => items.iter().map(Node::bytes).sum(),
-            Value::Table(entries) => entries.iter().map(|(k, v)| k.len() + v.bytes()).sum(),
+            Value::Mapping(entries) => entries.iter().map(|(k, v)| k.len() + v.bytes()).sum(),
         };
         size + std::mem::size_of::<Node>()
     }
@@ -73,7 +73,7 @@ impl Node {
             Value::Null => "nothing",
             Value::Text(_) => "a string",
             Value::List(_) => "a list",
-            Value::Table(_) => "a mapping",
+            Value::Mapping(_) => "a mapping",
         }
     }
 }
@@ -133,7 +133,7 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
                     name.text().ok_or_else(|| TranslateError::Line { line, problem: problem() })?;
                 read.push((name.to_string(), value?));
             }
-            Value::Table(merged(read)?)
+            Value::Mapping(merged(read)?)
         }
         YamlData::Tagged(_, inner) => return node(*inner, lines),
         _ => return Err(TranslateError::Line { line, problem: "unsupported value".into() }),
@@ -172,7 +172,7 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, Translate
             _ => vec![merge],
         };
         for table in tables {
-            let Value::Table(more) = table.value else {
+            let Value::Mapping(more) = table.value else {
                 let problem = "<< requires an alias (*name) of a mapping, or a list of them".into();
                 return Err(TranslateError::Line { line, problem });
             };

@@ -32,7 +32,7 @@ pub enum AlertKind {
         machines: usize,
     },
     /// No node has capacity, or a secret is missing.
-    AppWaits {
+    AppPending {
         for_secret: bool,
     },
     /// A canary or blue/green deployment awaits promotion.
@@ -40,7 +40,7 @@ pub enum AlertKind {
     /// The last run failed after all retries, or its outcome is unknown.
     JobFailed,
     /// A run cannot be scheduled.
-    JobWaits,
+    JobPending,
 }
 
 /// The subject of an alert.
@@ -54,7 +54,7 @@ pub enum AlertSubject {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alert {
     pub subject: AlertSubject,
-    pub concern: AlertKind,
+    pub kind: AlertKind,
     /// Human-readable details.
     pub detail: String,
 }
@@ -96,22 +96,22 @@ impl AlertKind {
             AlertKind::HostNetwork => "host-network",
             AlertKind::Storage => "storage",
             AlertKind::AppFails { .. } => "app-fails",
-            AlertKind::AppWaits { .. } => "app-waits",
+            AlertKind::AppPending { .. } => "app-waits",
             AlertKind::AwaitingPromotion => "waits-for-you",
             AlertKind::JobFailed => "job-failed",
-            AlertKind::JobWaits => "job-waits",
+            AlertKind::JobPending => "job-waits",
         }
     }
 }
 
 impl Alert {
     fn new(subject: AlertSubject, concern: AlertKind) -> Self {
-        Self { subject, concern, detail: String::new() }
+        Self { subject, kind: concern, detail: String::new() }
     }
 
     /// Describes the problem.
     pub fn describe(&self) -> String {
-        match self.concern {
+        match self.kind {
             AlertKind::NodeUnreachable => "node is unreachable".into(),
             AlertKind::Undervoltage => "undervoltage detected".into(),
             AlertKind::Throttled => "throttled by heat or undervoltage".into(),
@@ -120,23 +120,23 @@ impl Alert {
             AlertKind::Storage => "data on disk is missing or damaged".into(),
             AlertKind::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
             AlertKind::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
-            AlertKind::AppWaits { for_secret: false } => {
+            AlertKind::AppPending { for_secret: false } => {
                 "waiting for a node with enough capacity".into()
             }
-            AlertKind::AppWaits { for_secret: true } => "waiting for a missing secret".into(),
+            AlertKind::AppPending { for_secret: true } => "waiting for a missing secret".into(),
             AlertKind::AwaitingPromotion => "new version is awaiting promotion".into(),
             AlertKind::JobFailed if self.detail.is_empty() => {
                 "the last run of this job failed".into()
             }
             AlertKind::JobFailed => format!("the last run of this job failed: {}", self.detail),
-            AlertKind::JobWaits => "job run is waiting for a node with enough capacity".into(),
+            AlertKind::JobPending => "job run is waiting for a node with enough capacity".into(),
         }
     }
 
     /// Returns the suggested fix.
     pub fn remedy(&self) -> String {
         let name = self.subject.name().trim_start_matches('/');
-        match self.concern {
+        match self.kind {
             AlertKind::NodeUnreachable => {
                 format!(
                     "check its power and network; to remove it permanently: bramble rm-node \
@@ -147,7 +147,7 @@ impl Alert {
             AlertKind::Throttled => "improve cooling, or use a stronger power supply".into(),
             AlertKind::DiskFull => "bramble images prune; bramble volume ls".into(),
             AlertKind::HostNetwork | AlertKind::Storage => "bramble doctor".into(),
-            AlertKind::AppFails { .. } | AlertKind::AppWaits { .. } | AlertKind::JobWaits => {
+            AlertKind::AppFails { .. } | AlertKind::AppPending { .. } | AlertKind::JobPending => {
                 format!("bramble why {name}")
             }
             AlertKind::AwaitingPromotion => {
@@ -176,11 +176,11 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
     let jobs = failed.map(|record| {
         let subject = AlertSubject::Job(record.job.name.clone());
         let detail = record.runs.back().map(|run| run.message.clone()).unwrap_or_default();
-        Alert { subject, concern: AlertKind::JobFailed, detail }
+        Alert { subject, kind: AlertKind::JobFailed, detail }
     });
     let waiting: BTreeSet<&JobName> =
         state.instances.values().filter_map(|one| job_pending_too_long(state, one, now)).collect();
-    let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobWaits);
+    let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
     let waiting = waiting.into_iter().map(waits);
     machines.chain(apps).chain(jobs).chain(waiting).collect()
 }
@@ -231,8 +231,9 @@ pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKi
     let waits = state
         .instances_of(id)
         .any(|one| one.is_waiting() && now.since_ms(one.since) > PENDING_ALERT_MS);
-    waits
-        .then(|| AlertKind::AppWaits { for_secret: !state.missing_secrets(&record.app).is_empty() })
+    waits.then(|| AlertKind::AppPending {
+        for_secret: !state.missing_secrets(&record.app).is_empty(),
+    })
 }
 
 #[cfg(test)]
@@ -269,9 +270,9 @@ mod tests {
         let told = |now: u64| {
             let all = active_alerts(&state, &vitals, Time(now));
             let line = |one: &Alert| {
-                assert!(AlertKind::KINDS.contains(&one.concern.kind()));
+                assert!(AlertKind::KINDS.contains(&one.kind.kind()));
                 assert!(!one.remedy().is_empty() && !one.describe().is_empty());
-                format!("{} {}", one.subject.name(), one.concern.kind())
+                format!("{} {}", one.subject.name(), one.kind.kind())
             };
             all.iter().map(line).collect::<Vec<_>>()
         };

@@ -19,7 +19,7 @@ pub enum ObservedState {
     /// The task has been asked to stop.
     Stopping,
     /// Exited; the last status is in the ledger.
-    Ended,
+    Exited,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub fn converge(
                 actions.push(Action::Stop { task_id: task_id.clone(), grace_ms: 0 });
             }
             ObservedState::Stopping => {}
-            ObservedState::Ended => actions.push(Action::Forget(task_id.clone())),
+            ObservedState::Exited => actions.push(Action::Forget(task_id.clone())),
         }
     }
     actions
@@ -86,17 +86,17 @@ mod tests {
             (Some(true), Some(Running), None),
             // The exit is being reported to the master, which then decides.
             (Some(true), Some(Stopping), None),
-            (Some(true), Some(Ended), None),
+            (Some(true), Some(Exited), None),
             (Some(false), None, never()),
             (Some(false), Some(Starting), stop(7)),
             (Some(false), Some(Running), stop(7)),
             (Some(false), Some(Stopping), None),
-            (Some(false), Some(Ended), None),
+            (Some(false), Some(Exited), None),
             (None, None, None),
             (None, Some(Starting), stop(0)),
             (None, Some(Running), stop(0)),
             (None, Some(Stopping), None),
-            (None, Some(Ended), forget()),
+            (None, Some(Exited), forget()),
         ];
         for (run, seen, action) in cases {
             let wanted = run.map(|run| (id.clone(), DesiredTask { run, kill_grace_ms: 7 }));
@@ -122,20 +122,20 @@ mod tests {
         fn actions_reach_a_fixed_point(
             wanted in tasks(any::<bool>().prop_map(|run| DesiredTask { run, kill_grace_ms: 1 })),
             seen in tasks(prop_oneof![
-                Just(ObservedState::Starting), Just(ObservedState::Running), Just(ObservedState::Stopping), Just(ObservedState::Ended)
+                Just(ObservedState::Starting), Just(ObservedState::Running), Just(ObservedState::Stopping), Just(ObservedState::Exited)
             ]),
         ) {
             let mut seen = seen;
             perform(&converge(&wanted, &seen), &mut seen);
             prop_assert_eq!(converge(&wanted, &seen), vec![]);
             for state in seen.values_mut().filter(|s| **s == ObservedState::Stopping) {
-                *state = ObservedState::Ended;
+                *state = ObservedState::Exited;
             }
             perform(&converge(&wanted, &seen), &mut seen);
             prop_assert_eq!(converge(&wanted, &seen), vec![]);
             prop_assert!(seen.keys().eq(wanted.keys()));
             for (id, want) in &wanted {
-                prop_assert!(want.run || seen[id] == ObservedState::Ended);
+                prop_assert!(want.run || seen[id] == ObservedState::Exited);
             }
         }
     }
@@ -147,7 +147,7 @@ mod tests {
                 Action::Stop { task_id, .. } => {
                     seen.insert(task_id.clone(), ObservedState::Stopping)
                 }
-                Action::ReportNeverStarted(id) => seen.insert(id.clone(), ObservedState::Ended),
+                Action::ReportNeverStarted(id) => seen.insert(id.clone(), ObservedState::Exited),
                 Action::Forget(id) => seen.remove(id),
             };
         }

@@ -19,13 +19,13 @@ pub const DISCONNECTED_GRACE_MS: u64 = 3_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExitedTask {
     /// Whether the assignment requires the task to run.
-    pub wanted: bool,
+    pub should_run: bool,
     /// A master has committed the exit, so the cluster decides what follows.
     pub acknowledged: bool,
     /// The agent stopped the task because the node was shut down.
-    pub went_down: bool,
+    pub stopped_by_shutdown: bool,
     /// The agent stopped the task because the node was disconnected for longer than the app allows.
-    pub cut_off: bool,
+    pub stopped_by_partition: bool,
     /// The terminal state, and the number of earlier local restarts.
     pub state: TaskState,
     pub restarts: u32,
@@ -46,8 +46,10 @@ pub fn restart_at(policy: &DisconnectPolicy, ended: &ExitedTask, without_ms: u64
             ended.state == TaskState::Finished || ended.restarts >= times
         }
     };
-    let cluster_decides = (ended.acknowledged || ended.went_down) && !policy.irreplaceable;
-    let no = !ended.wanted || cluster_decides || ended.cut_off || policy.leased || over;
+    let cluster_decides =
+        (ended.acknowledged || ended.stopped_by_shutdown) && !policy.irreplaceable;
+    let no =
+        !ended.should_run || cluster_decides || ended.stopped_by_partition || policy.leased || over;
     let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(ended.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
@@ -98,10 +100,10 @@ mod tests {
     use proptest::prelude::*;
 
     const ENDED: ExitedTask = ExitedTask {
-        wanted: true,
+        should_run: true,
         acknowledged: false,
-        went_down: false,
-        cut_off: false,
+        stopped_by_shutdown: false,
+        stopped_by_partition: false,
         state: TaskState::Failed,
         restarts: 0,
         not_before_ms: 0,
@@ -119,7 +121,7 @@ mod tests {
     fn a_task_is_restarted_only_where_nobody_else_can_decide() {
         let plain = policy(false, None);
         let stateful = DisconnectPolicy { irreplaceable: true, ..plain };
-        let shut_down = ExitedTask { went_down: true, acknowledged: true, ..ENDED };
+        let shut_down = ExitedTask { stopped_by_shutdown: true, acknowledged: true, ..ENDED };
         let cases = [
             ("ended", plain, ENDED, Some(13_000)),
             ("waits after failures", plain, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
@@ -128,12 +130,17 @@ mod tests {
             ("a delay within the grace", plain, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
                 Some(13_000)
             }),
-            ("unwanted", plain, ExitedTask { wanted: false, ..ENDED }, None),
+            ("unwanted", plain, ExitedTask { should_run: false, ..ENDED }, None),
             ("the cluster knows", plain, ExitedTask { acknowledged: true, ..ENDED }, None),
-            ("bramble down", plain, ExitedTask { went_down: true, ..ENDED }, None),
+            ("bramble down", plain, ExitedTask { stopped_by_shutdown: true, ..ENDED }, None),
             ("a database after a shutdown", stateful, shut_down, Some(13_000)),
-            ("a database that was cut off", stateful, ExitedTask { cut_off: true, ..ENDED }, None),
-            ("a removed database", stateful, ExitedTask { wanted: false, ..ENDED }, None),
+            (
+                "a database that was cut off",
+                stateful,
+                ExitedTask { stopped_by_partition: true, ..ENDED },
+                None,
+            ),
+            ("a removed database", stateful, ExitedTask { should_run: false, ..ENDED }, None),
             ("leased", policy(true, None), ENDED, None),
             ("a run of a job", job(0), ENDED, None),
             ("a run that may be tried again", job(1), ENDED, Some(13_000)),
@@ -203,7 +210,7 @@ mod tests {
             stop_after_ms in proptest::option::of(0u64..1_000_000),
             without_ms in 0u64..1_000_000,
         ) {
-            let ended = ExitedTask { wanted, acknowledged, went_down, not_before_ms, ..ENDED };
+            let ended = ExitedTask { should_run: wanted, acknowledged, stopped_by_shutdown: went_down, not_before_ms, ..ENDED };
             let policy = policy(leased, stop_after_ms);
             if let Some(at) = restart_at(&policy, &ended, without_ms) {
                 prop_assert!(wanted && !acknowledged && !went_down && !leased);

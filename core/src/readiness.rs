@@ -12,7 +12,7 @@ impl State {
     }
 
     /// Returns whether any task of an app's current configuration counts as healthy.
-    pub(crate) fn works(&self, app_id: &AppId) -> bool {
+    pub(crate) fn has_healthy_task(&self, app_id: &AppId) -> bool {
         let Some(record) = self.apps.get(app_id) else { return false };
         let proves = |instance: &Instance| {
             let Some(task) = &instance.task else { return false };

@@ -91,7 +91,7 @@ struct Gateway {
     services: Services,
     /// The service table as last received from the agent.
     received_table: ServiceTable,
-    followed: ServiceUpdateAssembler,
+    assembler: ServiceUpdateAssembler,
     certificates: BTreeMap<String, Secret>,
     /// Connection to the previous gateway while it drains its connections.
     predecessor: Option<UnixStream>,
@@ -106,11 +106,17 @@ impl Gateway {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
         let (told, followed) = <_>::default();
         let certificates = BTreeMap::new();
-        let mut gateway =
-            Self { dns, services, received_table: told, followed, certificates, predecessor };
+        let mut gateway = Self {
+            dns,
+            services,
+            received_table: told,
+            assembler: followed,
+            certificates,
+            predecessor,
+        };
         if let Some(HandoverState { table, number, machine, certificates }) = knowledge {
             gateway.set_certificates(certificates);
-            gateway.services.sources.send_modify(|sources| sources.machine = machine);
+            gateway.services.sources.send_modify(|sources| sources.node = machine);
             gateway.set_table(table, number);
         }
         gateway
@@ -119,7 +125,7 @@ impl Gateway {
     fn set_table(&self, table: ServiceTable, number: u64) {
         self.dns.set_table(table.clone());
         self.services.sources.send_modify(|sources| {
-            (sources.table, sources.number) = (table, number);
+            (sources.table, sources.version) = (table, number);
         });
     }
 
@@ -129,7 +135,8 @@ impl Gateway {
     }
 
     fn snapshot(&self) -> HandoverState {
-        let Sources { table, number, machine } = self.services.sources.borrow().clone();
+        let Sources { table, version: number, node: machine } =
+            self.services.sources.borrow().clone();
         HandoverState { table, number, machine, certificates: self.certificates.clone() }
     }
 
@@ -144,11 +151,11 @@ impl Gateway {
         match said {
             ToGateway::Services(news) => {
                 let number = news.number;
-                let Some(table) = self.followed.push(&self.received_table, news) else { return };
+                let Some(table) = self.assembler.push(&self.received_table, news) else { return };
                 self.received_table = table.clone();
                 // A newly started agent sends its stale table as version 0 until it has a session
                 // with the leader. That table must not replace a versioned table.
-                if number != 0 || self.services.sources.borrow().number == 0 {
+                if number != 0 || self.services.sources.borrow().version == 0 {
                     self.set_table(table, number);
                 }
             }
@@ -156,8 +163,8 @@ impl Gateway {
             ToGateway::Machine(machine) => self.services.sources.send_modify(|sources| {
                 // A newly started agent does not know the node's address yet, so retain the
                 // previous address.
-                let reach = machine.reach.or(sources.machine.reach);
-                sources.machine = NodeNetwork { reach, ..machine };
+                let reach = machine.reach.or(sources.node.reach);
+                sources.node = NodeNetwork { reach, ..machine };
             }),
             _ => {}
         }

@@ -45,9 +45,9 @@ pub struct AcmeServer {
     /// The directory URL.
     pub directory: String,
     /// Contact email address for warnings from the server.
-    pub mail: Option<String>,
+    pub email: Option<String>,
     /// PEM file with the CA certificate that verifies the server's own HTTPS certificate.
-    pub authority: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Error)]
@@ -81,7 +81,7 @@ pub struct Acme {
     dispatcher: Arc<Dispatcher>,
     store: Arc<Store>,
     vault: Arc<Vault>,
-    refused: Mutex<BTreeMap<String, OrderFailure>>,
+    failures: Mutex<BTreeMap<String, OrderFailure>>,
 }
 
 impl Acme {
@@ -91,13 +91,13 @@ impl Acme {
         store: Arc<Store>,
         vault: Arc<Vault>,
     ) -> Acme {
-        Acme { server, dispatcher, store, vault, refused: Mutex::default() }
+        Acme { server, dispatcher, store, vault, failures: Mutex::default() }
     }
 
     /// Returns the certificates that gateways serve, with the last order error for each host.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let present = self.dispatcher.certificates().subscribe().borrow().clone();
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let one = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
             let (origin, secret) = match origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
@@ -119,7 +119,7 @@ impl Acme {
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
     pub async fn run(&self, stop: CancellationToken) {
         let Some(server) = &self.server else { return };
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let orders = async {
             let mut present = self.dispatcher.certificates().subscribe();
             loop {
@@ -151,7 +151,7 @@ impl Acme {
     }
 
     fn next(&self, present: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         refused.retain(|host, _| present.contains_key(host));
         let now = i64::try_from(self.store.now().0 / 1000).unwrap_or_default();
         let mut look = POLL_INTERVAL;
@@ -183,7 +183,7 @@ impl Acme {
             Ok(Err(error)) => Err(error),
             Err(_) => Err(OrderError::Timeout),
         };
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let error = match done {
             Ok(certificate) => {
                 tracing::info!(host, "ACME certificate issued");
@@ -234,7 +234,7 @@ impl Acme {
 
     /// Returns the cluster's account on this server, creating it on first use.
     async fn account(&self, server: &AcmeServer) -> Result<Account, OrderError> {
-        let client = || Client::new(server.authority.as_deref()).map(Box::new);
+        let client = || Client::new(server.ca_file.as_deref()).map(Box::new);
         let known = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
         if let Some(known) = known {
             let kept: StoredAccount = serde_json::from_slice(known.expose())?;
@@ -243,7 +243,7 @@ impl Acme {
                 return Ok(builder.from_credentials(kept.account).await?);
             }
         }
-        let mail = server.mail.as_ref().map(|mail| format!("mailto:{mail}"));
+        let mail = server.email.as_ref().map(|mail| format!("mailto:{mail}"));
         let contact: Vec<&str> = mail.iter().map(String::as_str).collect();
         // Configuring a server implies accepting its terms of service, as the setting's
         // documentation states.

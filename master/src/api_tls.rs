@@ -29,7 +29,7 @@ pub enum HttpsError {
 ///
 /// # Errors
 /// The CA cannot be read or created.
-pub async fn authority(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), HttpsError> {
+pub async fn https_ca(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), HttpsError> {
     let find = |state: &State| {
         let version = state.secrets.get(HTTPS_CA_SECRET).map(|secret| secret.version);
         (version.unwrap_or_default(), vault.open(state, HTTPS_CA_SECRET))

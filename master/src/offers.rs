@@ -95,7 +95,7 @@ impl OfferBook {
     }
 
     /// Records that a task was placed on an agent.
-    pub fn spend(&self, agent_id: &AgentId, pending: Pending) {
+    pub fn record_placement(&self, agent_id: &AgentId, pending: Pending) {
         #[cfg(feature = "simulation")]
         if self.trusting {
             return;
@@ -167,13 +167,13 @@ mod tests {
         book.put(offer(1000, 4));
         assert!(book.current().is_empty(), "an offer from before the session");
         book.put(offer(1000, 5));
-        book.spend(&agent, spent(6, 300));
+        book.record_placement(&agent, spent(6, 300));
         let now = &book.current()[0];
         assert_eq!(now.free.cpus_milli, 700);
         assert_eq!(now.ports.len(), 2);
         book.put(offer(700, 6));
         assert_eq!(book.current()[0].free.cpus_milli, 700);
-        book.spend(&agent, spent(6, 300));
+        book.record_placement(&agent, spent(6, 300));
         assert_eq!(book.current()[0].free.cpus_milli, 700, "the offer already knows index 6");
         book.close(&agent);
         assert!(book.current().is_empty());

@@ -36,10 +36,10 @@ pub struct RelayConfig<'a> {
     /// The links through which this node reaches its local agent.
     pub links: Arc<Links>,
     /// The node's local view of its own tasks.
-    pub own: LocalStateSource,
+    pub local_state: LocalStateSource,
     pub levels: Arc<dyn LogLevels>,
     /// Set if the cluster has rejected this node.
-    pub verdict: watch::Receiver<Option<Dismissal>>,
+    pub dismissal: watch::Receiver<Option<Dismissal>>,
     pub tls: TlsSource,
 }
 
@@ -69,7 +69,7 @@ impl Relay {
             token: Arc::new(|| None),
             masters: config.masters,
             gate: nobody,
-            local_state: Some(config.own),
+            local_state: Some(config.local_state),
             has_state: false,
             step_down: abdicate,
             backup: Arc::new(|| Err(BackupError::NoMaster)),
@@ -77,7 +77,7 @@ impl Relay {
             administration: None,
             roster: None,
             callers: Arc::default(),
-            verdict: config.verdict,
+            dismissal: config.dismissal,
         };
         // Other nodes never forward requests to a node that is not a master.
         let (_, relayed) = mpsc::channel(RELAYED_WAITING_MAX);

@@ -186,7 +186,7 @@ impl Master {
             consensus: consensus.clone(),
             membership: membership.clone(),
             callers: callers.clone(),
-            end_session: Box::new(move |agent, why| sessions.end(agent, why)),
+            end_session: Box::new(move |agent, why| sessions.close_session(agent, why)),
             links: config.links.clone(),
         };
         let admission = Arc::new(Admission {
@@ -214,7 +214,7 @@ impl Master {
             store: store.clone(),
             propose: propose.clone(),
             offers: offers.clone(),
-            view: view.clone(),
+            diagnostics: view.clone(),
             streams: dispatcher.clone(),
             own: own.clone(),
             membership,
@@ -297,7 +297,7 @@ impl Master {
             administration: Some(administration),
             roster: Some(roster),
             callers: callers.clone(),
-            verdict,
+            dismissal: verdict,
         };
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);

@@ -35,7 +35,7 @@ pub enum VaultError {
     #[error("failed to decrypt a cluster secret")]
     Secret(#[source] SealError),
     #[error("failed to create a data key")]
-    Make(#[source] SealError),
+    CreateKey(#[source] SealError),
     #[error("failed to encrypt a secret")]
     Seal(#[source] SealError),
     #[error(transparent)]
@@ -50,7 +50,7 @@ pub struct Vault {
     propose: Arc<dyn Propose>,
     cached: Mutex<Option<DecryptedKey>>,
     /// Held while the data key is created, so that concurrent requests do not create two keys.
-    making: tokio::sync::Mutex<()>,
+    key_creation: tokio::sync::Mutex<()>,
 }
 
 /// The decrypted data key.
@@ -87,7 +87,7 @@ impl Vault {
             store,
             propose,
             cached: Mutex::default(),
-            making: tokio::sync::Mutex::default(),
+            key_creation: tokio::sync::Mutex::default(),
         }
     }
 
@@ -153,7 +153,7 @@ impl Vault {
     /// The system's random number generator failed.
     pub fn copy(&self, id: &str, bytes: &Secret) -> Result<Sealed, VaultError> {
         let context = copy_context(id, &self.node_id);
-        self.copies.seal(&context, bytes.expose()).map_err(VaultError::Make)
+        self.copies.seal(&context, bytes.expose()).map_err(VaultError::CreateKey)
     }
 
     /// Generates a data key to replace the current key.
@@ -161,8 +161,8 @@ impl Vault {
     /// # Errors
     /// The system's random number generator failed.
     pub fn generate_key(&self) -> Result<NewDataKey, VaultError> {
-        let bytes = SealingKey::generate().map_err(VaultError::Make)?;
-        let key = SealingKey::new(&bytes).map_err(VaultError::Make)?;
+        let bytes = SealingKey::generate().map_err(VaultError::CreateKey)?;
+        let key = SealingKey::new(&bytes).map_err(VaultError::CreateKey)?;
         Ok(NewDataKey { id: Uuid::new_v4().to_string(), bytes, key })
     }
 
@@ -198,19 +198,19 @@ impl Vault {
     pub fn open(&self, state: &State, name: &str) -> Result<Option<Secret>, VaultError> {
         let Some(record) = state.secrets.get(name) else { return Ok(None) };
         let data_key = state.data_key.as_ref().ok_or(VaultError::NoCopy)?;
-        let opened = self.opened(data_key)?;
+        let opened = self.decrypt_data_key(data_key)?;
         let context = secret_context(&opened.id, name);
         opened.key.open(&context, &record.value).map(Some).map_err(VaultError::Secret)
     }
 
     /// Returns the cluster's data key, creating it if necessary.
     async fn data_key(&self) -> Result<DecryptedKey, VaultError> {
-        let _one_at_a_time = self.making.lock().await;
+        let _one_at_a_time = self.key_creation.lock().await;
         if let Some(known) = self.current()? {
             return Ok(known);
         }
         let (id, bytes) =
-            (Uuid::new_v4().to_string(), SealingKey::generate().map_err(VaultError::Make)?);
+            (Uuid::new_v4().to_string(), SealingKey::generate().map_err(VaultError::CreateKey)?);
         let copy = self.copy(&id, &bytes)?;
         let command = Command::KeepDataKey { id, node_id: self.node_id.clone(), copy };
         match self.propose.propose(command).await {
@@ -223,10 +223,10 @@ impl Vault {
 
     fn current(&self) -> Result<Option<DecryptedKey>, VaultError> {
         let stored = self.store.read(|state| state.data_key.clone());
-        stored.as_ref().map(|stored| self.opened(stored)).transpose()
+        stored.as_ref().map(|stored| self.decrypt_data_key(stored)).transpose()
     }
 
-    fn opened(&self, stored: &DataKey) -> Result<DecryptedKey, VaultError> {
+    fn decrypt_data_key(&self, stored: &DataKey) -> Result<DecryptedKey, VaultError> {
         if let Some(known) = self.cached().as_ref().filter(|known| known.id == stored.id) {
             return Ok(known.clone());
         }

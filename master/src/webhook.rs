@@ -91,7 +91,7 @@ impl Webhook {
         }
         // A failed job does not resolve itself, so it is reported immediately.
         let lasts = |one: &Alert, since: &Instant| {
-            one.concern == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
+            one.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
         };
         let due = known.iter().filter(|(one, (since, told))| !told && lasts(one, since));
         due.map(|(one, _)| one.clone()).collect()

@@ -199,7 +199,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 #[derive(Debug)]
 struct ClientVerifier {
-    believed: Arc<NodeTrustStore>,
+    trust_store: Arc<NodeTrustStore>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -218,7 +218,7 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.believed.verify(end_entity)?;
+        self.trust_store.verify(end_entity)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -295,7 +295,7 @@ pub(super) fn server_config(
     alpns: &[&[u8]],
 ) -> Result<Arc<quinn::crypto::rustls::QuicServerConfig>, TlsError> {
     let provider = provider();
-    let verifier = Arc::new(ClientVerifier { believed, provider: provider.clone() });
+    let verifier = Arc::new(ClientVerifier { trust_store: believed, provider: provider.clone() });
     let mut config = rustls::ServerConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::Configure)?

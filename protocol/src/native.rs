@@ -94,7 +94,7 @@ impl AlertView {
 impl From<&Alert> for AlertView {
     fn from(one: &Alert) -> Self {
         Self {
-            kind: one.concern.kind().into(),
+            kind: one.kind.kind().into(),
             subject: one.subject.name().into(),
             what: one.describe(),
             remedy: one.remedy(),
@@ -539,7 +539,7 @@ pub struct InstanceSetView {
 
 /// Body of every error response under `/v1/bramble/`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct ErrorResponse {
     pub message: String,
     /// The possible matches for an ambiguous task name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

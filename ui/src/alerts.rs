@@ -23,7 +23,7 @@ pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
             AlertSubject::App(id) => format!("apps{}", UrlPart(id.as_str())),
             AlertSubject::Job(name) => format!("jobs/{}", UrlPart(name.as_str())),
         };
-        let (what, remedy) = describe(texts, one.concern);
+        let (what, remedy) = describe(texts, one.kind);
         add!(
             html,
             "<li><a href=\"/ui/{link}\">{}</a>: {}{end}{}</li>",
@@ -47,10 +47,10 @@ pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
         AlertKind::AppFails { machines } => {
             return (texts.fails_on.replace("{n}", &machines.to_string()), texts.fails_remedy);
         }
-        AlertKind::AppWaits { for_secret: false } | AlertKind::JobWaits => {
+        AlertKind::AppPending { for_secret: false } | AlertKind::JobPending => {
             (texts.waits_for_place, texts.waits_remedy)
         }
-        AlertKind::AppWaits { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
+        AlertKind::AppPending { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
         AlertKind::JobFailed => (texts.job_failed, texts.job_failed_remedy),
         AlertKind::AwaitingPromotion => (texts.waits_for_you, texts.waits_for_you_remedy),
     };

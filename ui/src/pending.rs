@@ -28,7 +28,7 @@ pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord)
             reasons.iter().map(|reason| describe_reason(texts, reason)).collect();
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(reasons.join("; ")));
     }
-    for agent in &outlook.silent {
+    for agent in &outlook.without_offer {
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(texts.away));
     }
     html + "</ul></section>"

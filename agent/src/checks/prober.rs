@@ -39,8 +39,8 @@ pub(super) struct Prober<P> {
     pub driver: Arc<P>,
     pub assignment: Arc<Assignment>,
     pub ip: Option<String>,
-    pub gate: Arc<Semaphore>,
-    pub found: mpsc::Sender<ProbeResult>,
+    pub permits: Arc<Semaphore>,
+    pub results: mpsc::Sender<ProbeResult>,
 }
 
 impl<P> Clone for Prober<P> {
@@ -49,8 +49,8 @@ impl<P> Clone for Prober<P> {
             driver: Arc::clone(&self.driver),
             assignment: Arc::clone(&self.assignment),
             ip: self.ip.clone(),
-            gate: Arc::clone(&self.gate),
-            found: self.found.clone(),
+            permits: Arc::clone(&self.permits),
+            results: self.results.clone(),
         }
     }
 }
@@ -100,10 +100,10 @@ impl<P: CommandRunner> Prober<P> {
 
     async fn health(self, index: usize, check: HealthCheck, target: Target) {
         let began = Instant::now();
-        let mut due = began + first_pause(&check);
+        let mut due = began + initial_delay(&check);
         let mut early = self.assignment.spec.probe_early;
         loop {
-            let at = if early { due.min(Instant::now() + early_pause(began)) } else { due };
+            let at = if early { due.min(Instant::now() + early_probe_delay(began)) } else { due };
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
@@ -114,7 +114,7 @@ impl<P: CommandRunner> Prober<P> {
             if early && at < due {
                 continue;
             }
-            if self.found.send(ProbeResult::Health(index, outcome)).await.is_err() {
+            if self.results.send(ProbeResult::Health(index, outcome)).await.is_err() {
                 return;
             }
             due = Instant::now() + interval(check.interval_ms);
@@ -132,11 +132,12 @@ impl<P: CommandRunner> Prober<P> {
             let ready = status.is_some_and(|s| check.ready_status_codes.contains(&s));
             let last_response = answer.filter(|_| check.preserve_last_response);
             let result = ReadinessResult { name: check.name.clone(), ready, last_response };
-            if self.found.send(ProbeResult::Readiness(index, result)).await.is_err() || ready {
+            if self.results.send(ProbeResult::Readiness(index, result)).await.is_err() || ready {
                 return;
             }
             let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
-            tokio::time::sleep(if early { usual.min(early_pause(began)) } else { usual }).await;
+            tokio::time::sleep(if early { usual.min(early_probe_delay(began)) } else { usual })
+                .await;
         }
     }
 
@@ -149,7 +150,7 @@ impl<P: CommandRunner> Prober<P> {
                 CheckProbe::Http { .. } => CheckResult::Http(None),
                 CheckProbe::Tcp { .. } => CheckResult::Tcp(false),
             });
-            if self.found.send(ProbeResult::Check(result)).await.is_err() {
+            if self.results.send(ProbeResult::Check(result)).await.is_err() {
                 return;
             }
             tokio::time::sleep(interval(check.interval_ms)).await;
@@ -159,7 +160,7 @@ impl<P: CommandRunner> Prober<P> {
     /// Acquires a concurrency permit, then runs the probe. Returns `None` if the probe times out.
     async fn bounded<T>(&self, timeout_ms: u64, probing: impl Future<Output = T>) -> Option<T> {
         // `acquire` fails only on a closed semaphore, and this semaphore is never closed.
-        let _permit = self.gate.acquire().await;
+        let _permit = self.permits.acquire().await;
         let timeout = Duration::from_millis(timeout_ms.max(1));
         tokio::time::timeout(timeout, probing).await.ok()
     }
@@ -198,12 +199,12 @@ fn interval(interval_ms: u64) -> Duration {
 }
 
 /// Returns a delay that is short relative to the time the task has been starting.
-fn early_pause(began: Instant) -> Duration {
+fn early_probe_delay(began: Instant) -> Duration {
     (began.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }
 
 /// Returns the delay before the first probe. Mesos checks define their own delay.
-fn first_pause(check: &HealthCheck) -> Duration {
+fn initial_delay(check: &HealthCheck) -> Duration {
     use HealthCheckKind::{Command, Http, Https, MesosHttp, MesosHttps, MesosTcp, Tcp};
     Duration::from_millis(match check.kind {
         Http | Https | Tcp => check.interval_ms.min(FIRST_PROBE_MS_MAX),
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn the_first_probe_comes_soon() {
         let of = |kind, interval_ms, delay_ms| {
-            first_pause(&HealthCheck { interval_ms, delay_ms, ..check(kind) }).as_millis()
+            initial_delay(&HealthCheck { interval_ms, delay_ms, ..check(kind) }).as_millis()
         };
         assert_eq!(of(HealthCheckKind::Http, 60_000, 15_000), 5_000);
         assert_eq!(of(HealthCheckKind::Tcp, 1_000, 15_000), 1_000);

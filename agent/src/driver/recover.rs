@@ -46,7 +46,7 @@ pub(super) async fn recover(
             RecoveredState::Live(handle) => {
                 adopt_live(machine, owner(&task_id), &task_id, handle, &mut addresses).await
             }
-            RecoveredState::Ended(record) => RecoveredTask::Ended(ContainerExit::Exited(record)),
+            RecoveredState::Ended(record) => RecoveredTask::Exited(ContainerExit::Exited(record)),
             RecoveredState::Dead => RecoveredTask::Dead,
         };
         found.insert(task_id, what);

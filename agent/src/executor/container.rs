@@ -50,9 +50,9 @@ pub fn create(
 ) -> Result<Created, ExecutorError> {
     let root = rootfs::mount_root(&spec.rootfs, task_dir)?;
     let identity = identity(spec, &root)?;
-    let files = secrets::place(&secrets, &identity, task_dir)?;
+    let files = secrets::write_to_tmpfs(&secrets, &identity, task_dir)?;
     // Held open until the container has joined the namespace.
-    let network = spec.network_of.map(Network::of).transpose()?;
+    let network = spec.network_of.map(Network::open).transpose()?;
     let config = complete(spec, &identity, &root, &files, network.as_ref())?;
     let bundle = task_dir.join(BUNDLE_DIR);
     write_bundle(&bundle, &config)?;
@@ -208,7 +208,7 @@ fn complete(
     let mut config: Value =
         serde_json::from_str(&spec.oci_config).map_err(ExecutorError::OciConfig)?;
     if let Some(network) = network {
-        network.enter_into(&mut config);
+        network.apply_to(&mut config);
     }
     config["root"]["path"] = Value::from(root.to_string_lossy().as_ref());
     let mounts = config["mounts"].as_array_mut().ok_or(ExecutorError::OciPart("mounts"))?;

@@ -51,7 +51,7 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     let text = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
     session::write_atomically(&process, text.as_bytes())?;
     let secret_env = match task.secrets {
-        true => secrets::env_of_running(task_dir)?,
+        true => secrets::read_container_env(task_dir)?,
         false => Vec::new(),
     };
     let filter = read_filter(task.seccomp_bpf.as_deref())?;

@@ -43,8 +43,8 @@ impl Lease {
     }
 
     /// Returns whether the container may start.
-    pub fn may_begin(&self) -> bool {
-        !self.expired && lease::may_begin(self.until_ms, uptime_ms())
+    pub fn may_start(&self) -> bool {
+        !self.expired && lease::may_start(self.until_ms, uptime_ms())
     }
 
     /// Returns whether lease expiry has triggered a stop of the container.
@@ -79,11 +79,11 @@ mod tests {
     #[test]
     fn expiry_stops_then_kills_and_ignores_late_renewals() {
         let mut lease = Lease::open().expect("opens");
-        assert!(!lease.may_begin() && !fires(&lease, 0));
+        assert!(!lease.may_start() && !fires(&lease, 0));
         let now = uptime_ms();
         lease.extend(now + 3_600_000);
         lease.extend(now + 1_000);
-        assert!(lease.may_begin() && !fires(&lease, 0), "an earlier deadline changes nothing");
+        assert!(lease.may_start() && !fires(&lease, 0), "an earlier deadline changes nothing");
         assert_eq!(lease.due(), None);
 
         let mut lease = Lease::open().expect("opens");
@@ -92,7 +92,7 @@ mod tests {
         let left = lease.due().expect("due");
         assert!(left > Duration::ZERO && left <= Duration::from_millis(lease::LEASE_GRACE_MS));
         lease.extend(uptime_ms() + 3_600_000);
-        assert!(lease.is_expired() && !lease.may_begin());
+        assert!(lease.is_expired() && !lease.may_start());
         assert!(fires(&lease, 20_000), "time to kill");
         assert_eq!(lease.due(), Some(Duration::ZERO));
         assert!(!fires(&lease, 0), "nothing more to say");

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_the_task_removed_or_moved_is_made_anew() {
+    fn recreates_a_log_that_the_task_removed_or_moved() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("stdout");
         let mut log = open(dir.path(), LOG_BYTES_MIN);

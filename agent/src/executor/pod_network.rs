@@ -18,7 +18,7 @@ impl Network {
     ///
     /// # Errors
     /// The process has exited.
-    pub fn of(key: ProcessKey) -> Result<Network, ExecutorError> {
+    pub fn open(key: ProcessKey) -> Result<Network, ExecutorError> {
         let gone = |_| ExecutorError::NetworkGone { pid: key.pid };
         let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(gone)?;
         // Check after opening: if the process is still alive, its pid cannot have been reused.
@@ -29,7 +29,7 @@ impl Network {
     }
 
     /// Points the OCI config's network namespace entry, if it has one, at this namespace.
-    pub fn enter_into(&self, config: &mut Value) {
+    pub fn apply_to(&self, config: &mut Value) {
         let namespaces = config["linux"]["namespaces"].as_array_mut();
         let asked = |kind: &&mut Value| kind["type"] == "network";
         if let Some(network) = namespaces.and_then(|all| all.iter_mut().find(asked)) {
@@ -48,17 +48,17 @@ mod tests {
     fn only_the_very_process_is_joined() {
         let me = process::key_of(std::process::id() as i32).expect("this process runs");
         let imposter = ProcessKey { start_ticks: me.start_ticks + 1, ..me };
-        assert!(matches!(Network::of(imposter), Err(ExecutorError::NetworkGone { .. })));
-        let network = Network::of(me).expect("this process has a network");
+        assert!(matches!(Network::open(imposter), Err(ExecutorError::NetworkGone { .. })));
+        let network = Network::open(me).expect("this process has a network");
         let kinds = json!([{ "type": "pid" }, { "type": "network" }]);
         let mut config = json!({ "linux": { "namespaces": kinds } });
-        network.enter_into(&mut config);
+        network.apply_to(&mut config);
         let kinds = &config["linux"]["namespaces"];
         assert!(kinds[0].get("path").is_none());
         let path = kinds[1]["path"].as_str().expect("a path");
         assert!(std::fs::read_link(path).expect("opened").to_string_lossy().starts_with("net:"));
         let mut on_host = json!({ "linux": { "namespaces": [{ "type": "pid" }] } });
-        network.enter_into(&mut on_host);
+        network.apply_to(&mut on_host);
         assert_eq!(on_host["linux"]["namespaces"], json!([{ "type": "pid" }]));
     }
 }

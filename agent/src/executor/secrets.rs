@@ -46,7 +46,7 @@ pub fn receive(spec: &ExecutorSpec) -> Result<ExecutorSecrets, ExecutorError> {
 ///
 /// # Errors
 /// Mounting the tmpfs or writing a file fails.
-pub fn place(
+pub fn write_to_tmpfs(
     secrets: &ExecutorSecrets,
     identity: &Identity,
     task_dir: &Path,
@@ -84,7 +84,7 @@ pub fn remove(task_dir: &Path) {
 ///
 /// # Errors
 /// The executor has exited.
-pub fn env_of_running(task_dir: &Path) -> Result<Vec<(String, Secret)>, ExecutorError> {
+pub fn read_container_env(task_dir: &Path) -> Result<Vec<(String, Secret)>, ExecutorError> {
     let pid_file = task_dir.join(PID_FILE);
     let executor: ProcessKey = read(&pid_file)?;
     let gone = || ExecutorError::Read {

@@ -181,7 +181,7 @@ impl<'a> Service<'a> {
         if self.running || self.stop.is_some() {
             return;
         }
-        if self.lease.as_ref().is_some_and(|lease| !lease.may_begin()) {
+        if self.lease.as_ref().is_some_and(|lease| !lease.may_start()) {
             self.failure = Some(NO_LEASE.to_string());
             self.lease_over = true;
             self.cgroup.kill_once();

@@ -63,15 +63,15 @@ pub enum FetchFailure {
     #[error(transparent)]
     Http(#[from] HttpError),
     #[error("timed out after {} minutes", .0.as_secs() / 60)]
-    TooSlow(Duration),
+    Timeout(Duration),
     #[error("the file is larger than the {limit_bytes} bytes available on this node")]
     TooLarge { limit_bytes: u64 },
     #[error(transparent)]
     Extract(#[from] ExtractError),
     #[error("{0} in the sandbox is reserved for the task's output and must be a regular file")]
-    OutputTaken(&'static str),
+    ReservedLogPath(&'static str),
     #[error("the fetch was cancelled")]
-    Stopped,
+    Cancelled,
 }
 
 /// The agent's fetcher could not be opened.
@@ -95,7 +95,7 @@ fn check_log_files(sandbox: &Path) -> Result<(), FetchFailure> {
     for name in ["stdout", "stderr"] {
         let found = std::fs::symlink_metadata(sandbox.join(name));
         if found.is_ok_and(|found| !found.is_file()) {
-            return Err(FetchFailure::OutputTaken(name));
+            return Err(FetchFailure::ReservedLogPath(name));
         }
     }
     Ok(())
@@ -230,7 +230,7 @@ impl Fetcher {
             Ok(Ok(())) => Ok(staged),
             Ok(Err(HttpError::TooLarge)) => Err(FetchFailure::TooLarge { limit_bytes }),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(FetchFailure::TooSlow(DOWNLOAD_TIMEOUT)),
+            Err(_) => Err(FetchFailure::Timeout(DOWNLOAD_TIMEOUT)),
         }
     }
 
@@ -260,7 +260,7 @@ async fn blocking(
 ) -> Result<(), FetchFailure> {
     let stop = StopOnDrop::default();
     let theirs = stop.flag();
-    tokio::task::spawn_blocking(move || work(&theirs)).await.unwrap_or(Err(FetchFailure::Stopped))
+    tokio::task::spawn_blocking(move || work(&theirs)).await.unwrap_or(Err(FetchFailure::Cancelled))
 }
 
 #[cfg(test)]

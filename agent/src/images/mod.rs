@@ -66,7 +66,7 @@ pub enum ImageError {
     #[error(transparent)]
     Import(#[from] ImportError),
     #[error("{}; {others} (use `bramble load` to load an image without a registry)", registry.reason())]
-    Nowhere { registry: Box<ImageError>, others: String },
+    Unavailable { registry: Box<ImageError>, others: String },
     /// The error from another task's pull that this task was waiting on.
     #[error(transparent)]
     Shared(Arc<ImageError>),
@@ -92,7 +92,7 @@ impl ImageError {
     fn certificate_valid_from(&self) -> Option<u64> {
         match self {
             ImageError::Pull(error) => certificate_valid_from(error),
-            ImageError::Nowhere { registry, .. } => registry.certificate_valid_from(),
+            ImageError::Unavailable { registry, .. } => registry.certificate_valid_from(),
             ImageError::Shared(error) => error.certificate_valid_from(),
             _ => None,
         }
@@ -182,7 +182,7 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError::Pull`] distinguishes a missing image from a failed pull.
-    /// [`ImageError::Nowhere`] also includes the responses from other nodes.
+    /// [`ImageError::Unavailable`] also includes the responses from other nodes.
     pub async fn ensure(
         &self,
         reference: &str,
@@ -210,7 +210,8 @@ impl Images {
     ) -> Result<ImageOnDisk, ImageError> {
         let reference: ImageReference = reference.parse()?;
         if !force_pull && let Some(image) = self.local(&reference).await? {
-            if matches_digests(&image, digests) || self.renew(&reference, digests, progress).await?
+            if matches_digests(&image, digests)
+                || self.refresh_from_peers(&reference, digests, progress).await?
             {
                 return self.local(&reference).await.map(|now| now.unwrap_or(image));
             }
@@ -262,7 +263,7 @@ impl Images {
 
     /// Replaces an outdated local image with the version that the cluster expects, which was loaded
     /// while this node was offline. Returns whether any node had it.
-    async fn renew(
+    async fn refresh_from_peers(
         &self,
         reference: &ImageReference,
         digests: &[String],
@@ -285,7 +286,7 @@ impl Images {
         reference: &str,
         digests: &[String],
     ) -> Result<bool, ImageError> {
-        self.renew(&reference.parse()?, digests, &drop::<String>).await
+        self.refresh_from_peers(&reference.parse()?, digests, &drop::<String>).await
     }
 
     /// Removes images by name. Returns the names that existed.
@@ -415,7 +416,7 @@ impl Images {
             return Ok(());
         }
         match tried.summary() {
-            Some(others) => Err(ImageError::Nowhere { registry: Box::new(error), others }),
+            Some(others) => Err(ImageError::Unavailable { registry: Box::new(error), others }),
             None => Err(error),
         }
     }

@@ -45,7 +45,7 @@ pub(super) struct PeerFetcher {
 #[derive(Debug, Default)]
 pub(super) struct FetchAttempts {
     /// Whether any node was queried, even if only the leader.
-    pub asked: bool,
+    pub queried: bool,
     nodes: BTreeSet<NodeId>,
     /// Number of nodes that did not respond.
     unresponsive: usize,
@@ -60,7 +60,7 @@ impl FetchAttempts {
             mute => format!(" ({mute} did not respond)"),
         };
         if self.failures.is_empty() {
-            return self.asked.then(|| format!("no other node can provide the image{mute}"));
+            return self.queried.then(|| format!("no other node can provide the image{mute}"));
         }
         let named = self.failures.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
         let more = match self.failures.len().saturating_sub(NAMED_MAX) {
@@ -134,7 +134,7 @@ impl PeerFetcher {
         let result =
             self.fetch_with_retries(&whom, &mut import, store, wanted, tried, progress).await;
         if let Some(import) = import {
-            import.end().await?;
+            import.finish().await?;
         }
         result
     }
@@ -218,7 +218,7 @@ impl PeerFetcher {
         let Some(holders) = self.exchange.find_holders(reference.to_string(), digest).await else {
             return self.known_nodes();
         };
-        tried.asked = true;
+        tried.queried = true;
         holders.iter().for_each(|holder| self.links.directory().record_gossip(holder));
         holders.into_iter().map(|holder| holder.node_id).collect()
     }
@@ -241,7 +241,7 @@ impl PeerFetcher {
             .into_iter()
             .filter(|node| *node != self.own && !self.is_banned(node, reference))
             .collect();
-        tried.asked |= !candidates.is_empty();
+        tried.queried |= !candidates.is_empty();
         tried.nodes.extend(candidates.iter().cloned());
         let reference = &reference.to_string();
         // Collect the futures first, because the compiler cannot prove that a closure inside the

@@ -66,8 +66,8 @@ pub enum Change {
     Generation(u64),
     PutAssignment(Arc<Assignment>),
     RemoveAssignment(TaskId),
-    PutFacts(TaskId, TaskRecord),
-    RemoveFacts(TaskId),
+    PutRecord(TaskId, TaskRecord),
+    RemoveRecord(TaskId),
     PutStatus(TaskStatus),
     RemoveStatus(StatusKey),
 }
@@ -78,7 +78,7 @@ pub struct Contents {
     /// Generation of the stored assignment set, or 0 if there is none yet.
     pub generation: u64,
     pub assignments: BTreeMap<TaskId, Arc<Assignment>>,
-    pub facts: BTreeMap<TaskId, TaskRecord>,
+    pub records: BTreeMap<TaskId, TaskRecord>,
     /// Statuses that are not acknowledged yet.
     pub statuses: BTreeMap<StatusKey, TaskStatus>,
 }
@@ -101,8 +101,8 @@ pub(super) fn encode(change: &Change) -> Result<EncodedChange, LedgerError> {
         Change::RemoveAssignment(id) => {
             EncodedChange::Remove { prefix: prefix(KIND_ASSIGNMENT, id, None) }
         }
-        Change::PutFacts(id, facts) => put(prefix(KIND_FACTS, id, None), facts)?,
-        Change::RemoveFacts(id) => EncodedChange::Remove { prefix: prefix(KIND_FACTS, id, None) },
+        Change::PutRecord(id, facts) => put(prefix(KIND_FACTS, id, None), facts)?,
+        Change::RemoveRecord(id) => EncodedChange::Remove { prefix: prefix(KIND_FACTS, id, None) },
         Change::PutStatus(status) => {
             put(prefix(KIND_STATUS, &status.task_id, Some(status.sequence)), status)?
         }
@@ -149,11 +149,11 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), LedgerError> {
         if key == KEY_GENERATION {
-            let bytes = value.try_into().map_err(|_| LedgerError::ForeignKey(key.len()))?;
+            let bytes = value.try_into().map_err(|_| LedgerError::UnknownKey(key.len()))?;
             self.contents.generation = u64::from_be_bytes(bytes);
             return Ok(());
         }
-        let split = key.len().checked_sub(PART_BYTES).ok_or(LedgerError::ForeignKey(key.len()))?;
+        let split = key.len().checked_sub(PART_BYTES).ok_or(LedgerError::UnknownKey(key.len()))?;
         let prefix = &key[..split];
         match &mut self.open {
             Some((open, bytes)) if open == prefix => bytes.extend_from_slice(value),
@@ -187,10 +187,10 @@ impl Reader {
             }
             Some(&KIND_FACTS) if prefix.len() >= 2 => {
                 let id = std::str::from_utf8(&prefix[1..prefix.len() - 1])
-                    .map_err(|_| LedgerError::ForeignKey(prefix.len()))?;
-                self.contents.facts.insert(TaskId::new(id), decode(&bytes)?);
+                    .map_err(|_| LedgerError::UnknownKey(prefix.len()))?;
+                self.contents.records.insert(TaskId::new(id), decode(&bytes)?);
             }
-            _ => return Err(LedgerError::ForeignKey(prefix.len())),
+            _ => return Err(LedgerError::UnknownKey(prefix.len())),
         }
         Ok(())
     }

@@ -61,12 +61,12 @@ impl MemoryStorage {
 
     fn commit(&self, request: Request) {
         match request {
-            Request::Try { changes, done } => {
+            Request::Write { changes, done } => {
                 let result = changes.iter().try_for_each(|change| self.write(change));
                 // The caller may have stopped waiting; the write is still valid.
                 let _ = done.send(result.map_err(Arc::new));
             }
-            Request::Must { changes, durable } => {
+            Request::WriteWithRetry { changes, durable } => {
                 let written = changes.iter().try_for_each(|change| self.write(change));
                 written.expect("a record of the ledger can be encoded");
                 durable();

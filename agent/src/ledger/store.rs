@@ -199,7 +199,7 @@ fn open_verified(
     let records: Records = records.collect::<Result<_, _>>().map_err(LedgerError::Read)?;
     match stored.is_none_or(|stored| stored.accepts(&records)) {
         true => Ok((db, records)),
-        false => Err(LedgerError::Changed),
+        false => Err(LedgerError::ChecksumMismatch),
     }
 }
 
@@ -238,7 +238,7 @@ fn is_damage(error: &LedgerError) -> bool {
             sled::Error::Io(error) => is_read_failure(error),
             _ => true,
         },
-        _ => matches!(error, LedgerError::Changed),
+        _ => matches!(error, LedgerError::ChecksumMismatch),
     }
 }
 

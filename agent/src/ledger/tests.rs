@@ -53,7 +53,7 @@ async fn everything_written_is_read_back_after_reopening() {
         .write(vec![
             Change::Generation(7),
             Change::PutAssignment(Arc::clone(&task)),
-            Change::PutFacts(TaskId::new("a"), facts(3)),
+            Change::PutRecord(TaskId::new("a"), facts(3)),
         ])
         .await
         .unwrap();
@@ -66,7 +66,7 @@ async fn everything_written_is_read_back_after_reopening() {
     let (ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents.generation, 7);
     assert_eq!(contents.assignments[&TaskId::new("a")], task);
-    assert_eq!(contents.facts[&TaskId::new("a")], facts(3));
+    assert_eq!(contents.records[&TaskId::new("a")], facts(3));
     let key = StatusKey { task_id: TaskId::new("a"), sequence: 3 };
     assert_eq!(contents.statuses[&key], status("a", 3, TaskState::Running));
 
@@ -74,7 +74,7 @@ async fn everything_written_is_read_back_after_reopening() {
         .write(vec![
             Change::RemoveStatus(key),
             Change::RemoveAssignment(TaskId::new("a")),
-            Change::RemoveFacts(TaskId::new("a")),
+            Change::RemoveRecord(TaskId::new("a")),
         ])
         .await
         .unwrap();

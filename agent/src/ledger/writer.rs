@@ -14,8 +14,8 @@ const GROUP_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) enum Request {
-    Try { changes: Vec<Change>, done: oneshot::Sender<Result<(), Arc<LedgerError>>> },
-    Must { changes: Vec<Change>, durable: Box<dyn FnOnce() + Send> },
+    Write { changes: Vec<Change>, done: oneshot::Sender<Result<(), Arc<LedgerError>>> },
+    WriteWithRetry { changes: Vec<Change>, durable: Box<dyn FnOnce() + Send> },
 }
 
 type PendingWrite = (Vec<Change>, Box<dyn FnOnce() + Send>);
@@ -75,8 +75,10 @@ impl Writer {
         let mut tried = Vec::new();
         for request in group {
             match request {
-                Request::Must { changes, durable } => self.pending.push((changes, durable)),
-                Request::Try { changes, done } => {
+                Request::WriteWithRetry { changes, durable } => {
+                    self.pending.push((changes, durable))
+                }
+                Request::Write { changes, done } => {
                     tried.extend(changes);
                     waiting.push(done);
                 }

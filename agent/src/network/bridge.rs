@@ -4,10 +4,10 @@
 //! to it.
 
 use super::address::{AddressError, AddressPool, Subnet, choose, remote_ranges, shares};
-use super::link::{LinkError, Links, Veth, disable_ipv6, veth_name};
+use super::link::{LinkError, Netlink, Veth, disable_ipv6, veth_name};
 use super::namespace::Namespace;
 use super::publish::{NftPublisher, PortMaps, PortPublisher, PublishError};
-use super::{NetworkConfig, Publication};
+use super::{NetworkConfig, PublishMode};
 use bramble_core::model::{SubnetShare, TaskId};
 use bramble_net::enable_forwarding;
 use std::collections::BTreeSet;
@@ -30,9 +30,9 @@ pub enum BridgeError {
     #[error("failed to choose a subnet")]
     Choose(#[source] AddressError),
     #[error("subnet {subnet} overlaps {other}, which this host already uses")]
-    Collides { subnet: Subnet, other: Subnet },
+    SubnetOverlap { subnet: Subnet, other: Subnet },
     #[error("failed to save the subnet to {}", path.display())]
-    Remember {
+    SaveSubnet {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -49,7 +49,7 @@ pub struct Bridge {
     index: u32,
     pub subnet: Subnet,
     pub publishing: PortPublisher,
-    links: Links,
+    links: Netlink,
     addresses: Mutex<AddressPool>,
 }
 
@@ -59,7 +59,7 @@ impl Bridge {
     /// # Errors
     /// The netlink request fails.
     pub async fn exists(name: &str) -> Result<bool, LinkError> {
-        Ok(Links::open()?.index_of(name).await?.is_some())
+        Ok(Netlink::open()?.index_of(name).await?.is_some())
     }
 
     /// Opens or creates the bridge, using the subnet share assigned by the cluster if there is one.
@@ -68,11 +68,11 @@ impl Bridge {
     /// No subnet is free, or the kernel rejects a request.
     pub async fn open(
         config: &NetworkConfig,
-        publication: Publication,
+        publication: PublishMode,
         share: Option<SubnetShare>,
         watched: &watch::Sender<PortMaps>,
     ) -> Result<Bridge, BridgeError> {
-        let links = Links::open().map_err(BridgeError::Link)?;
+        let links = Netlink::open().map_err(BridgeError::Link)?;
         let (index, subnet) = find_or_create(&links, config, share).await?;
         let others = match share {
             Some(share) => {
@@ -192,7 +192,7 @@ pub(super) fn subnet_is_acceptable(
 }
 
 async fn find_or_create(
-    links: &Links,
+    links: &Netlink,
     config: &NetworkConfig,
     share: Option<SubnetShare>,
 ) -> Result<(u32, Subnet), BridgeError> {
@@ -233,7 +233,7 @@ async fn find_or_create(
 }
 
 async fn choose_subnet(
-    links: &Links,
+    links: &Netlink,
     config: &NetworkConfig,
     share: Option<SubnetShare>,
     own: Option<u32>,
@@ -241,7 +241,7 @@ async fn choose_subnet(
     let taken = links.networks(own).await.map_err(BridgeError::Link)?;
     if let Some(subnet) = config.subnet {
         return match taken.iter().find(|other| other.overlaps(&subnet)) {
-            Some(&other) => Err(BridgeError::Collides { subnet, other }),
+            Some(&other) => Err(BridgeError::SubnetOverlap { subnet, other }),
             None => Ok(subnet),
         };
     }
@@ -252,7 +252,7 @@ async fn choose_subnet(
     let wishes = again.into_iter().chain(share.into_iter().flat_map(shares));
     let subnet = choose(wishes, &taken).map_err(BridgeError::Choose)?;
     if before != Some(subnet) {
-        save_subnet(&path, subnet).map_err(|source| BridgeError::Remember { path, source })?;
+        save_subnet(&path, subnet).map_err(|source| BridgeError::SaveSubnet { path, source })?;
     }
     Ok(subnet)
 }

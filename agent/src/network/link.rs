@@ -84,21 +84,21 @@ pub struct Veth {
 
 /// A netlink connection, bound to the namespace of the thread that opened it.
 #[derive(Clone, Debug)]
-pub struct Links {
+pub struct Netlink {
     handle: Handle,
     /// Held during a netlink dump, because a second dump on the same socket fails with EBUSY.
     listing: Arc<Mutex<()>>,
 }
 
-impl Links {
+impl Netlink {
     /// Opens a netlink socket. Must be called inside a Tokio runtime.
     ///
     /// # Errors
     /// The socket cannot be opened.
-    pub fn open() -> Result<Links, LinkError> {
+    pub fn open() -> Result<Netlink, LinkError> {
         let (connection, handle, _) = new_connection().map_err(LinkError::Socket)?;
         tokio::spawn(connection);
-        Ok(Links { handle, listing: Arc::default() })
+        Ok(Netlink { handle, listing: Arc::default() })
     }
 
     /// Returns the index of an interface, if it exists.

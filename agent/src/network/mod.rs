@@ -61,7 +61,7 @@ pub enum NetworkError {
     #[error("{transport} port {port} of this host is already published by task {by}")]
     PortPublished { transport: Transport, port: u16, by: TaskId },
     #[error("{transport} port {port} of this host is in use by another program")]
-    PortTaken { transport: Transport, port: u16 },
+    PortInUse { transport: Transport, port: u16 },
 }
 
 /// Configuration of an agent's container network.
@@ -79,7 +79,7 @@ pub struct NetworkConfig {
 
 /// How ports are published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Publication {
+pub enum PublishMode {
     /// Use nftables, and fall back to the userspace proxy.
     Auto,
     /// Always use the userspace proxy.
@@ -95,7 +95,7 @@ pub struct Attached {
 /// The bridge of one agent and the tasks connected to it.
 pub struct Network {
     config: NetworkConfig,
-    publication: Publication,
+    publication: PublishMode,
     /// `None` until the first task needs it.
     bridge: tokio::sync::Mutex<Option<Arc<Bridge>>>,
     tasks: Mutex<BTreeMap<TaskId, Attachment>>,
@@ -117,7 +117,7 @@ impl Network {
     /// # Errors
     /// The bridge name is invalid.
     pub fn open(config: NetworkConfig) -> Result<Network, NetworkError> {
-        Network::open_with(config, Publication::Auto)
+        Network::open_with(config, PublishMode::Auto)
     }
 
     /// Like [`Network::open`], but selects how ports are published.
@@ -126,7 +126,7 @@ impl Network {
     /// See [`Network::open`].
     pub fn open_with(
         config: NetworkConfig,
-        publication: Publication,
+        publication: PublishMode,
     ) -> Result<Network, NetworkError> {
         let name = &config.bridge;
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -160,7 +160,7 @@ impl Network {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let bridge = self.open_bridge(share).await?;
         self.remove_attachment(&bridge, task_id).await?;
-        let taken = |error: &NetworkError| matches!(error, NetworkError::PortTaken { .. });
+        let taken = |error: &NetworkError| matches!(error, NetworkError::PortInUse { .. });
         retry_while_in_use(taken, || async { self.reserve(task_id, ports, true) }).await?;
         match self.connect(&bridge, task_id, &namespace, ports).await {
             Ok(attached) => Ok(attached),
@@ -458,7 +458,7 @@ fn check_ports_free(keys: &[(Transport, u16)]) -> Result<(), NetworkError> {
         let taken = bramble_net::ports_in_use_of(transport == Transport::Tcp)
             .map_err(NetworkError::PortsInUse)?;
         if let Some(&(_, port)) = wanted.find(|(_, port)| taken.contains(port)) {
-            return Err(NetworkError::PortTaken { transport, port });
+            return Err(NetworkError::PortInUse { transport, port });
         }
     }
     Ok(())

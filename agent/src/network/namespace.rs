@@ -3,7 +3,7 @@
 //! `setns` affects only the calling thread, so that thread is never reused. The namespace is
 //! neither named nor mounted, so it is destroyed with the container's last process.
 
-use super::link::{CONTAINER_INTERFACE, LinkError, Links};
+use super::link::{CONTAINER_INTERFACE, LinkError, Netlink};
 use nix::sched::{CloneFlags, setns};
 use std::fs::{self, File};
 use std::future::Future;
@@ -115,7 +115,7 @@ impl Namespace {
 
     async fn enter<T, F>(
         &self,
-        work: impl FnOnce(Links) -> F + Send + 'static,
+        work: impl FnOnce(Netlink) -> F + Send + 'static,
     ) -> Result<T, NamespaceError>
     where
         T: Send + 'static,
@@ -151,12 +151,12 @@ fn set_sysctl(switch: &str, value: &str) {
     }
 }
 
-async fn interface(links: &Links, name: &'static str) -> Result<u32, NamespaceError> {
+async fn interface(links: &Netlink, name: &'static str) -> Result<u32, NamespaceError> {
     let found = links.index_of(name).await.map_err(NamespaceError::Link)?;
     found.ok_or(NamespaceError::NoInterface(name))
 }
 
-fn work_inside<T, F>(file: &File, work: impl FnOnce(Links) -> F) -> Result<T, NamespaceError>
+fn work_inside<T, F>(file: &File, work: impl FnOnce(Netlink) -> F) -> Result<T, NamespaceError>
 where
     F: Future<Output = Result<T, NamespaceError>>,
 {
@@ -166,7 +166,7 @@ where
         .build()
         .map_err(NamespaceError::Runtime)?;
     runtime.block_on(async {
-        let links = Links::open().map_err(NamespaceError::Link)?;
+        let links = Netlink::open().map_err(NamespaceError::Link)?;
         work(links).await
     })
 }

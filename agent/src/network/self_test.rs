@@ -1,6 +1,6 @@
 //! Exercises every kernel feature of bridge networking, for `bramble check-kernel`.
 
-use super::link::Links;
+use super::link::Netlink;
 use super::publish::{NftPublisher, PortMaps, Transport};
 use super::{BridgeError, NetworkError, Subnet};
 use std::fs::File;
@@ -20,7 +20,7 @@ pub async fn self_test() -> Result<(), NetworkError> {
     let namespace = File::open("/proc/thread-self/ns/net")
         .map_err(|error| NetworkError::Bridge(BridgeError::Forwarding(error)))?;
     let create_links = async {
-        let links = Links::open()?;
+        let links = Netlink::open()?;
         let bridge = links.create_bridge(BRIDGE, subnet.gateway()).await?;
         links.configure(bridge, subnet.gateway(), subnet.prefix()).await?;
         let veth = links.create_veth("check1", bridge, namespace.as_fd(), container).await?;

@@ -50,7 +50,7 @@ pub(super) fn recovery<C>(
     match found {
         Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
         Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
-        Some(RecoveredTask::Ended(ending)) => {
+        Some(RecoveredTask::Exited(ending)) => {
             let reason = facts.and_then(|facts| facts.stop_reason.as_ref()).map(StopReason::text);
             Recovery::Report(terminal_status(&ending, &assignment.spec, reason))
         }
@@ -108,7 +108,7 @@ mod tests {
     }
 
     fn exit(code: i32, stopped: bool) -> RecoveredTask<&'static str> {
-        RecoveredTask::Ended(ContainerExit::Exited(ExitRecord {
+        RecoveredTask::Exited(ContainerExit::Exited(ExitRecord {
             code,
             oom: false,
             stopped,

@@ -15,7 +15,7 @@ impl<P: Driver> Reconciler<P> {
     /// Stops tasks that hold a device not listed in `here`. They are reported as killed instead of
     /// failed, so no launch backoff applies.
     pub(super) fn stop_tasks_with_missing_devices(&mut self, here: &BTreeSet<String>) {
-        let living = self.roster.snapshot().into_iter();
+        let living = self.task_states.snapshot().into_iter();
         let living = living
             .filter(|(_, seen)| matches!(seen, ObservedState::Starting | ObservedState::Running));
         let orders: Vec<(TaskId, StopRequest)> = living

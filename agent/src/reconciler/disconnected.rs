@@ -69,7 +69,7 @@ impl<P: Driver> Reconciler<P> {
     /// Updates the local restart backoff of a task that has just exited.
     pub(super) fn update_backoff(&mut self, id: &TaskId) {
         let (Some(task), Some(facts)) =
-            (self.task_table.assignments.get(id), self.task_table.facts.get(id))
+            (self.task_table.assignments.get(id), self.task_table.records.get(id))
         else {
             return;
         };
@@ -80,8 +80,8 @@ impl<P: Driver> Reconciler<P> {
 
     /// Returns the time until [`Reconciler::reconcile_disconnected`] must be called again.
     pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
-        let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.down)?;
-        let tasks = self.roster.snapshot();
+        let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)?;
+        let tasks = self.task_states.snapshot();
         let due = tasks.iter().filter_map(|(id, seen)| self.due(id, *seen, without_ms)).min()?;
         let left = due.saturating_sub(crate::clock::uptime_ms());
         Some(Duration::from_millis(left).min(POLL_INTERVAL))
@@ -89,16 +89,17 @@ impl<P: Driver> Reconciler<P> {
 
     /// Starts and stops the tasks that are due.
     pub(super) fn reconcile_disconnected(&mut self) {
-        let Some(without_ms) = self.connectivity.disconnected_at_ms.filter(|_| !self.down) else {
+        let Some(without_ms) = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)
+        else {
             return;
         };
         let now = crate::clock::uptime_ms();
-        for (id, seen) in self.roster.snapshot() {
+        for (id, seen) in self.task_states.snapshot() {
             if self.due(&id, seen, without_ms).is_none_or(|at| at > now) {
                 continue;
             }
             match seen {
-                ObservedState::Ended => self.restart(&id),
+                ObservedState::Exited => self.restart(&id),
                 _ => {
                     let grace_ms =
                         self.task_table.assignments.get(&id).map_or(0, |a| a.spec.kill_grace_ms);
@@ -119,21 +120,23 @@ impl<P: Driver> Reconciler<P> {
             ObservedState::Stopping => None,
             // The old container is still being removed, and the new container would have the same
             // name.
-            ObservedState::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
-            ObservedState::Ended => {
+            ObservedState::Exited if self.terminating.contains(id) || self.volume_is_busy(task) => {
+                None
+            }
+            ObservedState::Exited => {
                 disconnected::restart_at(policy, &self.ended(id, task), without_ms)
             }
         }
     }
 
     fn ended(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
-        let facts = self.task_table.facts.get(id);
+        let facts = self.task_table.records.get(id);
         let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
         ExitedTask {
-            wanted: task.run,
+            should_run: task.run,
             acknowledged: !self.task_table.has_unacknowledged_exit(id),
-            went_down: reason == Some(&StopReason::WentDown),
-            cut_off: reason == Some(&StopReason::CutOff),
+            stopped_by_shutdown: reason == Some(&StopReason::WentDown),
+            stopped_by_partition: reason == Some(&StopReason::CutOff),
             state: facts.map_or(TaskState::Failed, |facts| facts.state),
             restarts: facts.map_or(0, |facts| facts.restarts),
             not_before_ms: self.connectivity.delays.get(id).map_or(0, |delay| delay.until.0),

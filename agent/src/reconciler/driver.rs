@@ -29,7 +29,7 @@ pub enum RecoveredTask<C> {
     /// Created, but not started yet.
     Created(C),
     Running(C),
-    Ended(ContainerExit),
+    Exited(ContainerExit),
     /// The executor is gone. No processes are running, but files may remain.
     Dead,
 }
@@ -65,7 +65,7 @@ pub trait Container: Send + Sync + 'static {
     }
 
     /// Returns a receiver for the exits of a pod's containers, or `None` for an app.
-    fn ends(&self) -> Option<watch::Receiver<PodExits>> {
+    fn pod_exits(&self) -> Option<watch::Receiver<PodExits>> {
         None
     }
 }

@@ -205,8 +205,8 @@ impl Driver for FakeDriver {
             let found = match kind {
                 "created" => RecoveredTask::Created(container),
                 "running" => RecoveredTask::Running(container),
-                "exited" => RecoveredTask::Ended(ContainerExit::Exited(exited(1, false))),
-                "finished" => RecoveredTask::Ended(ContainerExit::Exited(exited(0, false))),
+                "exited" => RecoveredTask::Exited(ContainerExit::Exited(exited(1, false))),
+                "finished" => RecoveredTask::Exited(ContainerExit::Exited(exited(0, false))),
                 _ => RecoveredTask::Dead,
             };
             (id, found)

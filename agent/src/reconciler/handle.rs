@@ -31,7 +31,7 @@ struct PodMembership {
 impl TaskStatesInner {
     fn state_of(&self, id: &TaskId) -> Option<ObservedState> {
         match self.containers.get(id) {
-            Some(container) if container.ended => Some(ObservedState::Ended),
+            Some(container) if container.ended => Some(ObservedState::Exited),
             Some(container) => self.tasks.get(&container.pod).copied(),
             None => self.tasks.get(id).copied(),
         }
@@ -46,7 +46,7 @@ impl TaskStates {
 
     /// Returns the number of non-terminal tasks.
     pub fn active_count(&self) -> usize {
-        self.snapshot().values().filter(|seen| **seen != ObservedState::Ended).count()
+        self.snapshot().values().filter(|seen| **seen != ObservedState::Exited).count()
     }
 
     /// Returns the state of every task, excluding individual pod containers.
@@ -58,7 +58,7 @@ impl TaskStates {
     pub(super) fn active_ids(&self) -> Vec<TaskId> {
         let sight = self.read();
         let all = sight.tasks.keys().chain(sight.containers.keys());
-        all.filter(|id| sight.state_of(id).is_some_and(|seen| seen != ObservedState::Ended))
+        all.filter(|id| sight.state_of(id).is_some_and(|seen| seen != ObservedState::Exited))
             .cloned()
             .collect()
     }
@@ -128,8 +128,8 @@ impl ReconcilerHandle {
     ) -> Result<ApplyOutcome, ReconcileError> {
         let (reply, result) = oneshot::channel();
         let event = Event::Assignments { set, reply };
-        self.events.send(event).await.map_err(|_| ReconcileError::Gone)?;
-        result.await.map_err(|_| ReconcileError::Gone)?
+        self.events.send(event).await.map_err(|_| ReconcileError::Stopped)?;
+        result.await.map_err(|_| ReconcileError::Stopped)?
     }
 
     /// Notifies the reconciler that the master has committed these reports.
@@ -169,8 +169,8 @@ impl ReconcilerHandle {
     /// The reconciler has stopped.
     pub async fn tasks(&self) -> Result<Vec<LocalTask>, ReconcileError> {
         let (reply, told) = oneshot::channel();
-        self.events.send(Event::ListTasks(reply)).await.map_err(|_| ReconcileError::Gone)?;
-        told.await.map_err(|_| ReconcileError::Gone)
+        self.events.send(Event::ListTasks(reply)).await.map_err(|_| ReconcileError::Stopped)?;
+        told.await.map_err(|_| ReconcileError::Stopped)
     }
 
     /// Stops every task with its grace period and starts no new ones. Resolves when all exits are
@@ -180,7 +180,7 @@ impl ReconcilerHandle {
     /// The reconciler has stopped.
     pub async fn stop_all(&self) -> Result<(), ReconcileError> {
         let (done, all_ended) = oneshot::channel();
-        self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Gone)?;
-        all_ended.await.map_err(|_| ReconcileError::Gone)
+        self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Stopped)?;
+        all_ended.await.map_err(|_| ReconcileError::Stopped)
     }
 }

@@ -24,7 +24,7 @@ impl<P: Driver> Reconciler<P> {
     pub(super) fn local_tasks(&self) -> Vec<LocalTask> {
         let now_ms = clock::uptime_ms();
         let told = self.task_table.assignments.iter().map(|(id, assignment)| {
-            let facts = self.task_table.facts.get(id);
+            let facts = self.task_table.records.get(id);
             let since = facts.filter(|f| f.boot_id == self.task_table.boot_id());
             let since_ms = since.and_then(|f| f.running_since_ms);
             LocalTask {

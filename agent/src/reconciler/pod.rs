@@ -58,9 +58,9 @@ pub enum PodPart<C> {
 /// The exits of a pod's containers so far, in definition order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodExits {
-    pub endings: Vec<Option<ContainerExit>>,
+    pub exits: Vec<Option<ContainerExit>>,
     /// Index of the first container that failed, which causes the others to be stopped.
-    pub culprit: Option<usize>,
+    pub first_failure: Option<usize>,
 }
 
 /// The containers of a pod. Dropping this leaves them running.
@@ -83,10 +83,10 @@ struct Member<C> {
 
 impl PodExits {
     fn record(&mut self, at: usize, ending: ContainerExit) {
-        if self.culprit.is_none() && !is_success(&ending) {
-            self.culprit = Some(at);
+        if self.first_failure.is_none() && !is_success(&ending) {
+            self.first_failure = Some(at);
         }
-        self.endings[at] = Some(ending);
+        self.exits[at] = Some(ending);
     }
 }
 
@@ -94,7 +94,7 @@ impl PodExits {
 fn is_success(ending: &ContainerExit) -> bool {
     match ending {
         ContainerExit::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
-        ContainerExit::Pod(ends) => ends.culprit.is_none(),
+        ContainerExit::Pod(ends) => ends.first_failure.is_none(),
         ContainerExit::ExecutorDied => false,
     }
 }
@@ -102,7 +102,7 @@ fn is_success(ending: &ContainerExit) -> bool {
 impl<C: Container> Pod<C> {
     /// Groups the containers of `pod`. `parts` must be in definition order.
     pub fn new(pod: &Assignment, parts: Vec<PodPart<C>>) -> Self {
-        let mut ends = PodExits { endings: vec![None; parts.len()], culprit: None };
+        let mut ends = PodExits { exits: vec![None; parts.len()], first_failure: None };
         let mut members = Vec::with_capacity(parts.len());
         for (at, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
             let container = match part {
@@ -123,7 +123,7 @@ impl<C: Container> Pod<C> {
     /// period.
     async fn stop_all(&self, grace_ms: u64) {
         self.stopping.store(true, Ordering::Relaxed);
-        let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
+        let ended: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
         let living = self.members.iter().zip(ended).filter(|(_, ended)| !ended);
         let stops = living.filter_map(|(member, _)| {
             let container = member.container.as_ref()?;
@@ -138,7 +138,7 @@ impl<C: Container> Pod<C> {
     }
 
     async fn start(&self) -> Result<(), TerminalStatus> {
-        let culprit = self.ends.borrow().culprit;
+        let culprit = self.ends.borrow().first_failure;
         if let Some(at) = culprit {
             let name = &self.members[at].name;
             return Err(TerminalStatus::failed(format!(
@@ -154,7 +154,7 @@ impl<C: Container> Pod<C> {
 
     /// Applies to each running container the limits from its own spec.
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
+        let ended: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
         for ((member, task), ended) in self.members.iter().zip(&spec.pod).zip(ended) {
             if let (Some(container), false) = (&member.container, ended) {
                 let resized = container.resize(&task.spec).await;
@@ -172,13 +172,13 @@ impl<C: Container> Pod<C> {
         });
         let mut waits: FuturesUnordered<_> = waits.collect();
         loop {
-            let bad = self.ends.borrow().culprit.is_some();
+            let bad = self.ends.borrow().first_failure.is_some();
             if bad && !self.stopping.load(Ordering::Relaxed) {
                 self.stop_all(u64::MAX).await;
             }
             let Some((at, ending)) = waits.next().await else { break };
             self.ends.send_if_modified(|ends| {
-                let new = ends.endings[at].is_none();
+                let new = ends.exits[at].is_none();
                 if new {
                     ends.record(at, ending);
                 }
@@ -239,7 +239,7 @@ impl<C: Container> Container for TaskContainers<C> {
         }
     }
 
-    fn ends(&self) -> Option<watch::Receiver<PodExits>> {
+    fn pod_exits(&self) -> Option<watch::Receiver<PodExits>> {
         match self {
             TaskContainers::One(_) => None,
             TaskContainers::Pod(pod) => Some(pod.ends.subscribe()),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 pub(super) struct ReleasedVolumes {
     /// Volumes to remove.
-    ordered: BTreeSet<VolumeId>,
+    requested: BTreeSet<VolumeId>,
     /// A removal is running.
     busy: bool,
     /// Whether another removal was requested while one was running.
@@ -23,7 +23,7 @@ pub(super) struct ReleasedVolumes {
 impl ReleasedVolumes {
     pub(super) fn new() -> (Self, watch::Receiver<BTreeSet<VolumeId>>) {
         let (removed, watch) = watch::channel(BTreeSet::new());
-        (Self { ordered: BTreeSet::new(), busy: false, rerun: false, removed }, watch)
+        (Self { requested: BTreeSet::new(), busy: false, rerun: false, removed }, watch)
     }
 }
 
@@ -31,7 +31,7 @@ impl<P: Driver> Reconciler<P> {
     pub(super) fn release_volumes(&mut self, ids: BTreeSet<VolumeId>) {
         // The leader acknowledges a removal by dropping the volume from its list.
         self.released_volumes.removed.send_modify(|removed| removed.retain(|id| ids.contains(id)));
-        self.released_volumes.ordered = ids;
+        self.released_volumes.requested = ids;
         self.remove_volumes();
     }
 
@@ -46,7 +46,7 @@ impl<P: Driver> Reconciler<P> {
         let removed = self.released_volumes.removed.borrow().clone();
         let ready = |id: &&VolumeId| !used.contains(id) && !removed.contains(id);
         let ready: BTreeSet<VolumeId> =
-            self.released_volumes.ordered.iter().filter(ready).cloned().collect();
+            self.released_volumes.requested.iter().filter(ready).cloned().collect();
         if ready.is_empty() {
             return;
         }

@@ -35,7 +35,7 @@ impl<P: Driver> Reconciler<P> {
     /// down keeps a stopped stateful task until its successor arrives, so that it can start one at
     /// boot.
     pub(super) fn keeps_for_boot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
-        let Some(task) = self.task_table.assignments.get(id).filter(|_| self.down) else {
+        let Some(task) = self.task_table.assignments.get(id).filter(|_| self.shutting_down) else {
             return false;
         };
         task.run

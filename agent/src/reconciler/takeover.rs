@@ -17,12 +17,12 @@ impl<P: Driver> Reconciler<P> {
         let ids: BTreeSet<TaskId> = found
             .keys()
             .chain(self.task_table.assignments.keys())
-            .chain(self.task_table.facts.keys())
+            .chain(self.task_table.records.keys())
             .cloned()
             .collect();
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
-            let facts = self.task_table.facts.get(&id);
+            let facts = self.task_table.records.get(&id);
             let was_found = found.remove(&id);
             let traces = was_found.is_some();
             match recovery(assignment.as_deref(), facts, was_found, self.task_table.boot_id()) {
@@ -33,7 +33,7 @@ impl<P: Driver> Reconciler<P> {
                 Recovery::StartFresh => {}
                 Recovery::Ended => {
                     self.release_and_clean(&id).await;
-                    self.roster.set(&id, ObservedState::Ended);
+                    self.task_states.set(&id, ObservedState::Exited);
                 }
                 Recovery::Clean => {
                     self.release_and_clean(&id).await;
@@ -45,7 +45,7 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn adopt_running(&mut self, id: &TaskId, container: P::Container) {
-        let facts = self.task_table.facts.get(id);
+        let facts = self.task_table.records.get(id);
         let resumed = InitialCheckState {
             healthy: facts.and_then(|facts| facts.healthy),
             probes: facts.and_then(|facts| facts.probes.clone()),
@@ -70,7 +70,7 @@ impl<P: Driver> Reconciler<P> {
         };
         let grace_ms = assignment.spec.kill_grace_ms;
         self.spawn_runner(assignment, origin, seen);
-        let stopping = self.task_table.facts.get(id).and_then(|facts| facts.stop_reason.clone());
+        let stopping = self.task_table.records.get(id).and_then(|facts| facts.stop_reason.clone());
         if let Some(reason) = stopping {
             self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }

@@ -16,7 +16,7 @@ use super::watching::TaskMonitor;
 use super::{Event, TaskEvent};
 use crate::checks::InitialCheckState;
 use crate::ledger::StopReason;
-use bramble_core::lease::may_begin;
+use bramble_core::lease::may_start;
 use bramble_core::model::{Assignment, SizeReport, TaskId, TaskSpec, TaskState, Time};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -77,7 +77,7 @@ impl<P: Driver> TaskRunner<P> {
         // learns of the exit.
         self.driver.release(id).await;
         let (durable, told) = oneshot::channel();
-        self.send_event(TaskEvent::Ended { terminal, durable }).await;
+        self.send_event(TaskEvent::Exited { terminal, durable }).await;
         // Remove the exit record only once the ledger holds the terminal status. An error means
         // that the agent is exiting, and the next process will find the record.
         if told.await.is_ok() {
@@ -146,7 +146,7 @@ impl<P: Driver> TaskRunner<P> {
         }
         let mut lease = self.lease.clone();
         let holds = |until: &u64| {
-            may_begin(self.assignment.spec.alone.deadline(*until), crate::clock::uptime_ms())
+            may_start(self.assignment.spec.alone.deadline(*until), crate::clock::uptime_ms())
         };
         tokio::select! {
             biased;

@@ -53,7 +53,7 @@ pub struct Allocated {
 pub(super) struct TaskTable {
     pub generation: u64,
     pub assignments: BTreeMap<TaskId, Arc<Assignment>>,
-    pub facts: BTreeMap<TaskId, TaskRecord>,
+    pub records: BTreeMap<TaskId, TaskRecord>,
     /// Reports that are not acknowledged yet, oldest first.
     unacknowledged: BTreeMap<TaskId, Vec<(u32, TaskState)>>,
     boot_id: String,
@@ -69,7 +69,7 @@ impl TaskTable {
         Self {
             generation: contents.generation,
             assignments: contents.assignments.clone(),
-            facts: contents.facts.clone(),
+            records: contents.records.clone(),
             unacknowledged,
             boot_id,
         }
@@ -81,7 +81,7 @@ impl TaskTable {
 
     /// Returns the allocated resources. An exited task counts until the cluster removes its
     /// assignment, to match the master's accounting.
-    pub(super) fn held(&self) -> Allocated {
+    pub(super) fn allocated(&self) -> Allocated {
         let taken = self
             .assignments
             .values()
@@ -123,13 +123,14 @@ impl TaskTable {
     /// Ensures that a task's next report is numbered after `sequence`. Returns whether the task was
     /// known.
     pub(super) fn continue_after(&mut self, id: &TaskId, sequence: u32) -> bool {
-        let known = self.facts.contains_key(id);
-        let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
+        let known = self.records.contains_key(id);
+        let facts =
+            self.records.entry(id.clone()).or_insert_with(|| Self::new_record(&self.boot_id));
         facts.sequence = facts.sequence.max(sequence);
         known
     }
 
-    fn new_facts(boot_id: &str) -> TaskRecord {
+    fn new_record(boot_id: &str) -> TaskRecord {
         TaskRecord {
             sequence: 0,
             state: TaskState::Staging,
@@ -155,7 +156,8 @@ impl TaskTable {
         state: TaskState,
         news: StatusUpdate,
     ) -> Option<Report> {
-        let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
+        let facts =
+            self.records.entry(id.clone()).or_insert_with(|| Self::new_record(&self.boot_id));
         if facts.state.is_terminal() {
             return None;
         }
@@ -195,7 +197,7 @@ impl TaskTable {
             restarts: facts.restarts,
             last_words: news.last_output,
         };
-        let mut changes = vec![Change::PutFacts(id.clone(), facts.clone())];
+        let mut changes = vec![Change::PutRecord(id.clone(), facts.clone())];
         let superseded = self.supersede(&status);
         changes.extend(superseded.iter().cloned().map(Change::RemoveStatus));
         changes.push(Change::PutStatus(status.clone()));
@@ -211,7 +213,7 @@ impl TaskTable {
     /// Withdraws a task's terminal status because the task is restarting. Returns `None` if the
     /// task has not exited.
     pub(super) fn withdraw_exit(&mut self, id: &TaskId) -> Option<Report> {
-        let facts = self.facts.get_mut(id).filter(|facts| facts.state.is_terminal())?;
+        let facts = self.records.get_mut(id).filter(|facts| facts.state.is_terminal())?;
         facts.state = TaskState::Staging;
         facts.healthy = None;
         facts.ip = None;
@@ -237,7 +239,7 @@ impl TaskTable {
         containers: &[ContainerStatus],
         healthy: Option<bool>,
     ) -> bool {
-        self.facts.get(id).is_none_or(|facts| {
+        self.records.get(id).is_none_or(|facts| {
             let told = &facts.containers;
             let carried = merge_container_statuses(told, &[], containers, facts.state, "");
             carried != *told || healthy.is_some() && healthy != facts.healthy
@@ -287,16 +289,16 @@ impl TaskTable {
 
     /// Remembers why a task is being stopped.
     pub(super) fn record_stop_reason(&mut self, id: &TaskId, reason: &StopReason) -> Vec<Change> {
-        let Some(facts) = self.facts.get_mut(id) else {
+        let Some(facts) = self.records.get_mut(id) else {
             return Vec::new();
         };
         facts.stop_reason = Some(reason.clone());
-        vec![Change::PutFacts(id.clone(), facts.clone())]
+        vec![Change::PutRecord(id.clone(), facts.clone())]
     }
 
     /// Drops all state for a task. Returns the keys of its obsolete reports and the ledger changes.
     pub(super) fn forget(&mut self, id: &TaskId) -> (Vec<StatusKey>, Vec<Change>) {
-        self.facts.remove(id);
+        self.records.remove(id);
         let keys: Vec<StatusKey> = self
             .unacknowledged
             .remove(id)
@@ -304,7 +306,7 @@ impl TaskTable {
             .flatten()
             .map(|(sequence, _)| StatusKey { task_id: id.clone(), sequence })
             .collect();
-        let mut changes = vec![Change::RemoveFacts(id.clone())];
+        let mut changes = vec![Change::RemoveRecord(id.clone())];
         changes.extend(keys.iter().cloned().map(Change::RemoveStatus));
         (keys, changes)
     }
@@ -367,7 +369,7 @@ mod tests {
         let (mut book, id) = (book(), TaskId::new("a"));
         assert!(book.report(&id, Killed, StatusUpdate::default()).is_some());
         assert!(book.report(&id, Running, StatusUpdate::default()).is_none());
-        assert_eq!(book.facts[&id].state, Killed);
+        assert_eq!(book.records[&id].state, Killed);
     }
 
     #[test]
@@ -398,10 +400,10 @@ mod tests {
         let mut second = assignment("b", false);
         second.spec.host_ports = vec![31_000];
         book.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
-        let held = book.held();
+        let held = book.allocated();
         assert_eq!((held.generation, held.taken.cpus_milli, held.ports), (3, 200, vec![31_000]));
         book.apply(4, vec![], &[TaskId::new("b")]);
-        assert_eq!(book.held().taken.cpus_milli, 100);
+        assert_eq!(book.allocated().taken.cpus_milli, 100);
     }
 
     #[test]

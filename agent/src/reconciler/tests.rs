@@ -19,7 +19,7 @@ async fn a_task_is_cleaned_up_after_its_exit_is_persisted() {
     assert!(failed.sequence > running.sequence);
     agent.until_logged("clean a").await;
     assert_eq!(machine.log(), ["create a", "start a", "release a", "clean a"]);
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Ended));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
 
     // The same set again changes nothing; when the cluster removes the task, the agent forgets it.
     agent.assign(vec![assignment("a", true)]).await;
@@ -257,7 +257,7 @@ async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
 
     let agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.until_state("c", TaskState::Running).await;
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Ended));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
     agent.leave().await;
 }
 

@@ -26,13 +26,13 @@ impl TaskMonitor {
         if let Some(check) = container.image_check() {
             Arc::make_mut(&mut assignment).spec.health_checks = vec![check];
         }
-        match container.ends() {
+        match container.pod_exits() {
             Some(ends) => {
                 TaskMonitor::Pod(PodWatch::begin(performer, assignment, ip, &resumed, gate, ends))
             }
             None => {
                 let (performer, gate) = (Arc::clone(performer), Arc::clone(gate));
-                TaskMonitor::App(Checks::begin(performer, assignment, ip, resumed, gate))
+                TaskMonitor::App(Checks::start(performer, assignment, ip, resumed, gate))
             }
         }
     }
@@ -40,7 +40,7 @@ impl TaskMonitor {
     /// Stops probing, so that check failures of a stopping task are not reported.
     pub(super) fn end(&mut self) {
         match self {
-            TaskMonitor::App(checks) => checks.end(),
+            TaskMonitor::App(checks) => checks.stop(),
             TaskMonitor::Pod(pod) => pod.end(),
         }
     }

@@ -116,7 +116,7 @@ pub fn oci_config(
     // As in Docker, programs may gain privileges through setuid bits or file capabilities (sudo,
     // ping). Command tasks may not, because they run the host's binaries and do not need to.
     let gains = launch.image.is_some() && !parameters.no_new_privileges;
-    let (devices, device_rules) = devices::of(launch, &parameters, privileged)?;
+    let (devices, device_rules) = devices::device_config(launch, &parameters, privileged)?;
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     let config = json!({
         "ociVersion": "1.0.2",
@@ -206,7 +206,7 @@ fn environment(
         env.push(format!("HOME={SANDBOX}"));
     }
     let given = image.iter().cloned().chain(own.map(|(name, value)| format!("{name}={value}")));
-    let firsts = launch.devices.iter().filter_map(|device| device.placed().next());
+    let firsts = launch.devices.iter().filter_map(|device| device.container_paths().next());
     let devices = firsts.enumerate().map(|(at, (path, _))| format!("{DEVICE_VARIABLE}{at}={path}"));
     for entry in given.chain([format!("MESOS_SANDBOX={SANDBOX}")]).chain(devices) {
         let name = entry.split_once('=').map(|(name, _)| name).unwrap_or_default();

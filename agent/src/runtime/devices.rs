@@ -45,23 +45,23 @@ impl DeviceMapping {
 ///
 /// # Errors
 /// A device named by a Docker parameter does not exist, or this node does not allow host devices.
-pub fn of(
+pub fn device_config(
     launch: &Launch,
     parameters: &Parameters,
     privileged: bool,
 ) -> Result<(Vec<Value>, Vec<Value>), ConfigError> {
-    let mut placed: Vec<DeviceMapping> = launch.devices.iter().flat_map(claimed).collect();
+    let mut placed: Vec<DeviceMapping> = launch.devices.iter().flat_map(assigned_devices).collect();
     for device in &parameters.devices {
         if !launch.allow_host_volumes {
             let path = device.host_path.clone();
             return Err(ConfigError::HostDevice { path, way: turn_on("allow-host-volumes") });
         }
-        placed.extend(named(device)?);
+        placed.extend(parameter_devices(device)?);
     }
     let mut rules = vec![json!({ "allow": privileged, "access": "rwm" })];
     rules.extend(placed.iter().map(DeviceMapping::rule));
     if privileged {
-        let all = below(Path::new("/dev"), "/dev", "rwm");
+        let all = devices_in_dir(Path::new("/dev"), "/dev", "rwm");
         let given = |path: &String| placed.iter().any(|device| device.path == *path);
         let more: Vec<DeviceMapping> =
             all.into_iter().filter(|device| !given(&device.path)).collect();
@@ -71,8 +71,8 @@ pub fn of(
 }
 
 /// Maps a device that the cluster assigned to this task. Every user in the container may use it.
-fn claimed(device: &LaunchDevice) -> Vec<DeviceMapping> {
-    let placed = device.placed().map(|(path, node)| DeviceMapping {
+fn assigned_devices(device: &LaunchDevice) -> Vec<DeviceMapping> {
+    let placed = device.container_paths().map(|(path, node)| DeviceMapping {
         path,
         kind: "c",
         major: node.major,
@@ -86,19 +86,19 @@ fn claimed(device: &LaunchDevice) -> Vec<DeviceMapping> {
 }
 
 /// Maps a `device` parameter, which names either a device node or a directory of them.
-fn named(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigError> {
+fn parameter_devices(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigError> {
     let HostDevice { host_path, container_path, access } = device;
     let host = fs::canonicalize(host_path)
         .map_err(|_| ConfigError::DeviceAbsent { path: host_path.clone() })?;
     if host.is_dir() {
-        return Ok(below(&host, container_path, access));
+        return Ok(devices_in_dir(&host, container_path, access));
     }
     let placed = node(&host, container_path.clone(), access);
     placed.map(|placed| vec![placed]).ok_or(ConfigError::DeviceAbsent { path: host_path.clone() })
 }
 
 /// Maps every device under a directory, except those that are private to each container.
-fn below(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
+fn devices_in_dir(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
     let mut found = Vec::new();
     let mut left: Vec<(PathBuf, String, usize)> = vec![(directory.into(), inside.into(), 1)];
     while let Some((directory, inside, depth)) = left.pop() {

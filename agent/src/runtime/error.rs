@@ -48,7 +48,7 @@ pub enum RuntimeError {
     #[error("invalid executor frame")]
     Frame(#[source] CodecError),
     #[error("the executor did not respond within {0} seconds")]
-    Silent(u64),
+    Timeout(u64),
     #[error("the container could not be created: {0}")]
     NotCreated(String),
     #[error("the container could not be started: {0}")]

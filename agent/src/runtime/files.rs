@@ -28,7 +28,7 @@ const ETC_COPIED: [&str; 8] = [
     "mime.types",
 ];
 /// The name resolution files in the container's `/etc`.
-pub const NAMES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
+pub const NAME_RESOLUTION_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 /// Largest host file that is copied, in bytes.
 const COPY_BYTES_MAX: u64 = 128 * 1024;
 
@@ -36,13 +36,17 @@ const COPY_BYTES_MAX: u64 = 128 * 1024;
 ///
 /// # Errors
 /// The run directory cannot be written.
-pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::Result<()> {
+pub fn write_name_resolution_files(
+    launch: &Launch,
+    parameters: &Parameters,
+    dir: &Path,
+) -> io::Result<()> {
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     // Files that the container can write go on disk next to its upper layer, because the run
     // directory is in memory.
     let place = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
-    for (name, text) in NAMES.iter().zip(texts) {
+    for (name, text) in NAME_RESOLUTION_FILES.iter().zip(texts) {
         write_readable(&place.join(name), &text)?;
         if place != dir {
             symlink(place.join(name), dir.join(name))?;
@@ -105,7 +109,7 @@ pub fn make_command_root(dir: &Path, work_dir: &Path) -> io::Result<PathBuf> {
             fs::set_permissions(etc.join(name), fs::Permissions::from_mode(0o644))?;
         }
     }
-    for name in NAMES {
+    for name in NAME_RESOLUTION_FILES {
         // Use hard links, so that later updates reach the task.
         fs::hard_link(dir.join(name), etc.join(name))?;
     }

@@ -161,7 +161,7 @@ impl TaskHandle {
 }
 
 /// The first message from an executor.
-pub(super) enum Greeting {
+pub(super) enum InitialState {
     Alive(TaskHandle),
     Ended(ExitRecord),
     Failed(String),
@@ -171,7 +171,7 @@ pub(super) enum Greeting {
 ///
 /// # Errors
 /// The executor has exited or sent an invalid message. Its exit record may have details.
-pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
+pub(super) async fn connect(dir: &Path) -> Result<InitialState, RuntimeError> {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     let (mut reader, writer) = open(dir).await.map_err(RuntimeError::Connect)?;
     // A successful connection does not prove that the executor is alive. If it was killed while
@@ -186,14 +186,14 @@ pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
         FromExecutor::Created { init } => (init, Phase::Created),
         FromExecutor::Running { init } => (init, Phase::Running),
         FromExecutor::Stopping { init } => (init, Phase::Stopping),
-        FromExecutor::Exited(record) => return Ok(Greeting::Ended(record)),
-        FromExecutor::Failed { message } => return Ok(Greeting::Failed(message)),
+        FromExecutor::Exited(record) => return Ok(InitialState::Ended(record)),
+        FromExecutor::Failed { message } => return Ok(InitialState::Failed(message)),
     };
     let writer = Arc::new(Mutex::new(writer));
     let (tell, seen) = watch::channel(ExecutorState::Alive(phase));
     tokio::spawn(follow(dir.to_path_buf(), reader, writer.clone(), tell));
     let (dir, leased) = (dir.to_path_buf(), OnceLock::new());
-    Ok(Greeting::Alive(TaskHandle { init, executor: key, writer, state: seen, dir, leased }))
+    Ok(InitialState::Alive(TaskHandle { init, executor: key, writer, state: seen, dir, leased }))
 }
 
 /// Resolves when the process has exited. Never resolves if `key` is `None`.
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_executor_that_does_not_answer_a_stop_is_killed() {
+    async fn an_executor_that_does_not_acknowledge_a_stop_is_killed() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut executor = std::process::Command::new("sleep").arg("600").spawn().expect("spawns");
         let key = process::key_of(executor.id() as i32).expect("runs");
@@ -335,7 +335,7 @@ mod tests {
             std::io::Write::write_all(&mut agent, &state).expect("speaks once");
             agent
         });
-        let Ok(Greeting::Alive(handle)) = connect(dir.path()).await else {
+        let Ok(InitialState::Alive(handle)) = connect(dir.path()).await else {
             panic!("it is alive");
         };
         let _held = deaf.join().expect("it spoke");

@@ -60,7 +60,7 @@ pub struct LaunchDevice {
 
 impl LaunchDevice {
     /// Returns each device node with its path in the container.
-    pub fn placed(&self) -> impl Iterator<Item = (String, &DeviceNode)> {
+    pub fn container_paths(&self) -> impl Iterator<Item = (String, &DeviceNode)> {
         self.nodes.iter().enumerate().map(|(at, node)| {
             let given = self.path.clone().filter(|_| at == 0);
             (given.unwrap_or_else(|| format!("/dev/{}", node.name)), node)

@@ -52,14 +52,14 @@ impl TaskCgroup<'_> {
         self.set_memory(spec.mem_limit_bytes)?;
         let shares = shares(spec.resources.cpus_milli);
         let value = if self.is_unified() { weight(shares) } else { shares };
-        if let Some(path) = self.present("cpu", "cpu.shares", "cpu.weight") {
+        if let Some(path) = self.existing_file("cpu", "cpu.shares", "cpu.weight") {
             put(path, value.to_string())?;
         }
         self.set_cpu_quota(spec.cpu_limit_milli.map(quota_us))
     }
 
     fn set_memory(&self, limit: Option<u64>) -> Result<(), CgroupError> {
-        let Some(path) = self.present("memory", "memory.limit_in_bytes", "memory.max") else {
+        let Some(path) = self.existing_file("memory", "memory.limit_in_bytes", "memory.max") else {
             return Ok(());
         };
         let before = read(&path).and_then(|text| text.parse::<u64>().ok()).unwrap_or(u64::MAX);
@@ -67,14 +67,14 @@ impl TaskCgroup<'_> {
             (true, Some(limit)) if limit < before => shrink_unified(&path, limit),
             (true, _) => put(path, limit.map_or("max".into(), |bytes| bytes.to_string())),
             (false, _) => {
-                let swap = self.present("memory", "memory.memsw.limit_in_bytes", "");
+                let swap = self.existing_file("memory", "memory.memsw.limit_in_bytes", "");
                 set_memory_v1(&path, swap.as_deref(), before, limit)
             }
         }
     }
 
     /// Returns the path of a controller's file, if it exists in this cgroup.
-    fn present(&self, controller: &str, v1: &str, v2: &str) -> Option<PathBuf> {
+    fn existing_file(&self, controller: &str, v1: &str, v2: &str) -> Option<PathBuf> {
         self.controller_file(controller, v1, v2).filter(|path| path.is_file())
     }
 }

@@ -35,7 +35,7 @@ use bramble_protocol::codec;
 use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
 };
-use handle::{Greeting, read_file};
+use handle::{InitialState, read_file};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::fs;
@@ -201,12 +201,12 @@ impl Runtime {
             }
         });
         match answer.await {
-            Ok(Some(Greeting::Alive(handle))) => {
+            Ok(Some(InitialState::Alive(handle))) => {
                 key.inspect(|executor| self.detach_from_service(executor.pid));
                 return Ok(Adopted::Live(handle));
             }
-            Ok(Some(Greeting::Ended(record))) => return Ok(Adopted::Ended(record)),
-            Ok(Some(Greeting::Failed(_)) | None) | Err(_) => {}
+            Ok(Some(InitialState::Ended(record))) => return Ok(Adopted::Ended(record)),
+            Ok(Some(InitialState::Failed(_)) | None) | Err(_) => {}
         }
         match read_file(&dir.join(EXIT_FILE)) {
             Some(record) => Ok(Adopted::Ended(record)),
@@ -345,7 +345,7 @@ impl Shared {
         // Create the cgroup after the run directory, which is how a restarted agent finds it.
         task.make()?;
         task.restrict_devices(&configured)?;
-        files::write_names(&launch, &configured.parameters, dir)
+        files::write_name_resolution_files(&launch, &configured.parameters, dir)
             .map_err(|source| file_error(dir, source))?;
         let rootfs = self.rootfs(&launch, dir)?;
         let filter = match &configured.confined_with {
@@ -430,7 +430,7 @@ fn remove_written(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
         remove_dir(&dir)?;
     }
     if let Some(parent) = parent {
-        for name in files::NAMES {
+        for name in files::NAME_RESOLUTION_FILES {
             let _not_there = fs::remove_file(parent.join(name));
         }
         // Remove the parent only if it is empty, since another process may keep files there.

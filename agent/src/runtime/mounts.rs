@@ -3,7 +3,7 @@
 //! lists.
 
 use super::config::ConfigError;
-use super::files::NAMES;
+use super::files::NAME_RESOLUTION_FILES;
 use super::launch::{Host, Launch};
 use bramble_core::docker::Parameters;
 use bramble_core::model::{TaskNetwork, Volume, VolumeMode};
@@ -117,7 +117,7 @@ pub fn of_image(
     mounts.extend(cgroup_view(host, cgroup, rights));
     let names = if may_write_names(launch, parameters) { "rw" } else { "ro" };
     let file = ["bind", names, "nosuid", "nodev", "noexec"];
-    for name in NAMES {
+    for name in NAME_RESOLUTION_FILES {
         mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &file));
     }
     mounts.push(sandbox(launch));

@@ -1,7 +1,7 @@
 //! Starts a task's executor, and waits until it has created the container or failed.
 
 use super::RuntimeError;
-use super::handle::{self, Greeting, TaskHandle, read_file};
+use super::handle::{self, InitialState, TaskHandle, read_file};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{EXIT_FILE, ExecutorSecrets, ExitRecord};
 use bramble_protocol::secret::Secret;
@@ -55,9 +55,9 @@ pub async fn executor(
         handle::connect(dir).await
     });
     match greeting.await {
-        Ok(Ok(Greeting::Alive(handle))) => Ok(handle),
-        Ok(Ok(Greeting::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
-        Ok(Ok(Greeting::Ended(record))) => {
+        Ok(Ok(InitialState::Alive(handle))) => Ok(handle),
+        Ok(Ok(InitialState::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
+        Ok(Ok(InitialState::Ended(record))) => {
             let reason =
                 record.failure.unwrap_or_else(|| "the container exited immediately".to_string());
             Err(RuntimeError::NotCreated(reason))
@@ -67,6 +67,6 @@ pub async fn executor(
             Some(ExitRecord { failure: Some(reason), .. }) => Err(RuntimeError::NotCreated(reason)),
             _ => Err(error),
         },
-        Err(_elapsed) => Err(RuntimeError::Silent(CREATE_TIMEOUT_S)),
+        Err(_elapsed) => Err(RuntimeError::Timeout(CREATE_TIMEOUT_S)),
     }
 }

@@ -1,6 +1,6 @@
 //! Lets tasks outlive bramble's systemd service, and stops them when the host shuts down.
 
-use super::handle::{self, Greeting};
+use super::handle::{self, InitialState};
 use super::{Runtime, TASKS_DIR};
 use bramble_protocol::executor::SHUTDOWN_GRACE;
 use futures_util::future::join_all;
@@ -41,7 +41,9 @@ impl Runtime {
 /// boot.
 pub async fn stop_for_shutdown(run_dir: &Path) -> usize {
     let stop = async |entry: fs::DirEntry| {
-        let Ok(Greeting::Alive(task)) = handle::connect(&entry.path()).await else { return false };
+        let Ok(InitialState::Alive(task)) = handle::connect(&entry.path()).await else {
+            return false;
+        };
         if task.stop(SHUTDOWN_GRACE.as_millis() as u64).await.is_ok() {
             task.wait().await;
         }

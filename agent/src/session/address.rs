@@ -40,7 +40,7 @@ struct LocalAddress {
 ///
 /// An address that another node also has is skipped, because virtual machines behind their host's
 /// NAT all share the same address.
-pub(super) fn reach(
+pub(super) fn advertised_address(
     advertised: Option<&str>,
     near: &[Vec<SocketAddr>],
     known: &AdvertisedAddress,
@@ -174,9 +174,9 @@ mod tests {
 
     #[test]
     fn the_advertised_address_takes_precedence() {
-        let named = reach(Some("pi.example"), &[], &AdvertisedAddress::default());
+        let named = advertised_address(Some("pi.example"), &[], &AdvertisedAddress::default());
         assert_eq!(named.host, "pi.example");
-        let ip = reach(Some("192.0.2.7"), &[], &named);
+        let ip = advertised_address(Some("192.0.2.7"), &[], &named);
         assert_eq!((ip.host.as_str(), ip.ip.as_str()), ("192.0.2.7", "192.0.2.7"));
     }
 
@@ -216,13 +216,13 @@ mod tests {
     }
 
     #[test]
-    fn an_address_stays_while_the_machine_has_it() {
+    fn an_address_is_retained_while_the_host_has_it() {
         let own = addresses();
         let gone = AdvertisedAddress { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
-        assert_eq!(reach(None, &[], &gone) == gone, own.is_empty());
+        assert_eq!(advertised_address(None, &[], &gone) == gone, own.is_empty());
         for ip in own.into_iter().map(|own| own.ip) {
             let known = AdvertisedAddress { host: ip.to_string(), ip: ip.to_string() };
-            assert_eq!(reach(None, &[], &known), known);
+            assert_eq!(advertised_address(None, &[], &known), known);
         }
     }
 }

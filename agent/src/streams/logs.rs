@@ -88,7 +88,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn is_active(roster: &TaskStates, id: &TaskId) -> bool {
-    roster.state_of(id).is_some_and(|seen| seen != ObservedState::Ended)
+    roster.state_of(id).is_some_and(|seen| seen != ObservedState::Exited)
 }
 
 #[cfg(test)]
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(&first, b"one\n");
         std::fs::rename(sandbox.join("stdout"), sandbox.join("stdout.1")).unwrap();
         std::fs::write(sandbox.join("stdout"), "two\n").unwrap();
-        ground.roster.set(&id, ObservedState::Ended);
+        ground.roster.set(&id, ObservedState::Exited);
         assert_eq!(rest(receive).await, "two\n");
     }
 }

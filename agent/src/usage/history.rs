@@ -12,7 +12,7 @@ const APPS_MAX: usize = 200;
 /// Usage history of the node and of each app.
 #[derive(Debug, Default)]
 pub struct History {
-    machine: TimeSeries,
+    host: TimeSeries,
     apps: BTreeMap<AppId, TimeSeries>,
     last: Option<UsageReport>,
 }
@@ -53,7 +53,7 @@ impl History {
                 apps.entry(app.clone()).or_default().add(&requests);
             }
         }
-        self.machine.push(whole);
+        self.host.push(whole);
         for app in apps.keys() {
             if self.apps.len() < APPS_MAX && !self.apps.contains_key(app) {
                 self.apps.insert(app.clone(), TimeSeries::default());
@@ -69,7 +69,7 @@ impl History {
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
         let track = match app {
             Some(app) => self.apps.get(app),
-            None => Some(&self.machine),
+            None => Some(&self.host),
         };
         let steps = track.map(|track| if span == Span::Hour { &track.hour } else { &track.day });
         steps.into_iter().flatten().copied().collect()

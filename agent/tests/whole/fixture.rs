@@ -85,7 +85,7 @@ impl Fixture {
             docker_config: None,
             // A missing directory, so that the host's hardware cannot affect the test.
             sysfs: self.dir.path().join("sys"),
-            names: bramble_agent::DnsAccess::Off,
+            dns_access: bramble_agent::DnsAccess::Off,
             service_ports: bramble_core::services::PortExposure::Nobody,
             log_bytes_max: 1 << 20,
         }

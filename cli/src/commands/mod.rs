@@ -228,7 +228,7 @@ pub async fn run(common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
     };
     let outcome = match (dispatch(&client, common, verb).await, maybe_job) {
         (Err(error), Some(name)) => {
-            Err(workloads::not_found_hints::of_job(&client, &name, error).await)
+            Err(workloads::not_found_hints::with_job_hint(&client, &name, error).await)
         }
         (outcome, _) => outcome,
     };

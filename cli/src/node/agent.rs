@@ -92,7 +92,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         subnet: None,
         insecure_registries: config.insecure_registries.clone(),
         docker_config: config.docker_config.clone(),
-        names: config.dns,
+        dns_access: config.dns,
         service_ports: config.service_ports,
         log_bytes_max: LOG_BYTES_MAX,
         sysfs: config.sysfs.clone(),

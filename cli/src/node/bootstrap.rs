@@ -220,7 +220,7 @@ pub fn reexec(seen_file: &Path) -> anyhow::Error {
 }
 
 /// Withdraws the candidacy after a delay that lets all other candidates discover the cluster.
-pub fn retire(standing: Option<AnnouncementGuard>) {
+pub fn withdraw_candidacy_later(standing: Option<AnnouncementGuard>) {
     let Some(standing) = standing else { return };
     tokio::spawn(async move {
         tokio::time::sleep(quiet_period::QUIET_PERIOD).await;

@@ -122,7 +122,7 @@ pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
 
 /// Returns the name that the cluster assigned to this node, if any. It applies only when the user
 /// has not set a name.
-pub fn given_name(data_dir: &Path) -> Option<String> {
+pub fn assigned_name(data_dir: &Path) -> Option<String> {
     let path = bootstrap::identity_dir(data_dir).join(NAME_FILE);
     std::fs::read_to_string(path).ok().filter(|name| !name.is_empty())
 }
@@ -190,7 +190,7 @@ pub async fn request_admission(
         finder.record_round();
         // A bootstrap candidate does not have to join, and logs its own progress.
         if !may_found {
-            if known.is_empty() && !finder.listens() && config.join.is_none() {
+            if known.is_empty() && !finder.has_mdns() && config.join.is_none() {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
             waiting.log(known.is_empty(), strangers && !met);

@@ -18,7 +18,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns a state source that queries the agent on every call. The state is empty until the agent
 /// has started.
-pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -> LocalStateSource {
+pub fn state_source(
+    agent: Arc<OnceLock<AgentHandle>>,
+    id: AgentId,
+    host: String,
+) -> LocalStateSource {
     Arc::new(move || {
         let (agent, id, host) = (agent.get().cloned(), id.clone(), host.clone());
         Box::pin(async move {
@@ -31,7 +35,11 @@ pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -
 }
 
 /// Returns a source of resource usage for this host and, if the node has an agent, its tasks.
-pub fn measured(agent: Arc<OnceLock<AgentHandle>>, data: PathBuf, sysfs: PathBuf) -> MeasureSource {
+pub fn usage_source(
+    agent: Arc<OnceLock<AgentHandle>>,
+    data: PathBuf,
+    sysfs: PathBuf,
+) -> MeasureSource {
     Arc::new(move || {
         let (agent, data, sysfs) = (agent.get().cloned(), data.clone(), sysfs.clone());
         Box::pin(async move {

@@ -115,7 +115,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         "this node is waiting to join or bootstrap a cluster; see its log for details";
     let (keys, standing) = api::while_waiting(&listeners, WAITING_MESSAGE, admission).await?;
     if config.default_name
-        && let Some(given) = joining::given_name(&config.data_dir)
+        && let Some(given) = joining::assigned_name(&config.data_dir)
     {
         api.hostname.clone_from(&given);
         config.name = given;
@@ -135,7 +135,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
     let moves = links.clone();
     let following = tokio::spawn(async move { moves.close_stale_links().await });
-    let own_state = local_state::own_state(agents.clone(), own.agent(), config.name.clone());
+    let own_state = local_state::state_source(agents.clone(), own.agent(), config.name.clone());
     directory.record(&own, role, reachable(quic));
     // The component that serves the API takes the listeners.
     let mut door = Some((api, listeners));
@@ -184,9 +184,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             key: &identity.key,
             masters: Arc::new(RemoteMasters::new(endpoint.clone(), links.clone())),
             links,
-            own: own_state,
+            local_state: own_state,
             levels,
-            verdict: endpoint.dismissal(),
+            dismissal: endpoint.dismissal(),
             tls: local_state::https(agents.clone()),
         })),
         _ => None,
@@ -198,7 +198,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         true => finder.announce_web_ui(&config.name, http).await,
         false => None,
     };
-    bootstrap::retire(standing);
+    bootstrap::withdraw_candidacy_later(standing);
     crate::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
 
     let failed = async {
@@ -331,7 +331,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         allow_origins: config.allow_origins.clone(),
         artifacts: artifacts(config)?,
         settings: config.settings.clone(),
-        measured: local_state::measured(agents, config.data_dir.clone(), config.sysfs.clone()),
+        measured: local_state::usage_source(agents, config.data_dir.clone(), config.sysfs.clone()),
     })
 }
 

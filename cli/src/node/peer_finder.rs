@@ -94,7 +94,7 @@ impl PeerFinder {
     }
 
     /// Returns whether mDNS is available to discover more nodes.
-    pub fn listens(&self) -> bool {
+    pub fn has_mdns(&self) -> bool {
         self.discovery.is_some()
     }
 

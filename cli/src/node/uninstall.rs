@@ -18,9 +18,9 @@ use std::process::Command;
 const UNIT: &str = "bramble.service";
 const SHUTDOWN_UNIT: &str = "bramble-shutdown.service";
 /// Directory of the units installed by an administrator. Units elsewhere belong to a package.
-const OWN_UNITS: &str = "/etc/systemd/system";
+const ADMIN_UNIT_DIR: &str = "/etc/systemd/system";
 /// Exists only if systemd is running.
-const SYSTEMD_RUNS: &str = "/run/systemd/system";
+const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// A node's data directory contains at least one of these.
 const DATA_MARKS: [&str; 4] = ["lock", "identity", "agent", "master"];
 /// A node's run directory contains at least one of these.
@@ -57,7 +57,7 @@ pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> 
         bail!("nothing was removed");
     }
     let mut report = Report::default();
-    let managed = config.data_dir == Path::new(DATA_DIR) && Path::new(SYSTEMD_RUNS).exists();
+    let managed = config.data_dir == Path::new(DATA_DIR) && Path::new(SYSTEMD_RUNTIME_DIR).exists();
     if managed {
         disable_unit(&mut report)?;
     }
@@ -231,11 +231,11 @@ fn disable_unit(report: &mut Report) -> Result<()> {
 /// Removes the systemd units. Drop-in files contain the node's settings, so `keep_data` preserves
 /// them along with the data.
 fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
-    let unit = Path::new(OWN_UNITS).join(UNIT);
+    let unit = Path::new(ADMIN_UNIT_DIR).join(UNIT);
     let added = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
     // The exit status is ignored, because this fails only if the unit is not installed.
     systemctl(&["stop", SHUTDOWN_UNIT])?;
-    for path in [unit, Path::new(OWN_UNITS).join(SHUTDOWN_UNIT)].into_iter().chain(added) {
+    for path in [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)].into_iter().chain(added) {
         let removed = match path.is_dir() {
             true => std::fs::remove_dir_all(&path),
             false => std::fs::remove_file(&path),

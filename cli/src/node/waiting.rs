@@ -17,21 +17,25 @@ const OTHER_CLUSTER_HINT: &str = "the responding nodes do not belong to this tok
 /// Rate-limits the progress messages.
 pub struct JoinProgress {
     next: Instant,
-    said: bool,
+    logged_discovery: bool,
     /// The last warning.
     warned: Option<&'static str>,
 }
 
 impl JoinProgress {
     pub fn begin() -> JoinProgress {
-        JoinProgress { next: Instant::now() + FIRST_HINT_DELAY, said: false, warned: None }
+        JoinProgress {
+            next: Instant::now() + FIRST_HINT_DELAY,
+            logged_discovery: false,
+            warned: None,
+        }
     }
 
     /// Logs why the node is waiting. `nobody`: no address is known. `strangers`: the responding
     /// nodes have a different CA than the token.
     pub fn log(&mut self, nobody: bool, strangers: bool) {
-        if nobody && !self.said {
-            self.said = true;
+        if nobody && !self.logged_discovery {
+            self.logged_discovery = true;
             tracing::info!(
                 "waiting to discover a cluster node over mDNS; use --join HOST:PORT to \
                  specify one"

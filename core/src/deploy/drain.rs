@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct RemainingTask<'a> {
     pub instance: &'a Instance,
     pub task: &'a Task,
-    pub stay: DrainStatus,
+    pub status: DrainStatus,
 }
 
 /// The reason why a task is still on the agent.
@@ -51,7 +51,7 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
     let tasks: Vec<(&Instance, &Task)> = state.tasks_on(agent_id).collect();
     let movable = |i: &Instance| state.is_draining(agent_id) && i.goal == Goal::Running;
     let some = tasks.iter().any(|(i, _)| movable(i));
-    let verdicts = if some { verdicts(state) } else { BTreeMap::new() };
+    let verdicts = if some { simulate_migrations(state) } else { BTreeMap::new() };
     let stay = |instance: &Instance, task: &Task| {
         if instance.goal != Goal::Running {
             return DrainStatus::Stopping;
@@ -81,13 +81,13 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
     };
     tasks
         .into_iter()
-        .map(|(i, task)| RemainingTask { instance: i, task, stay: stay(i, task) })
+        .map(|(i, task)| RemainingTask { instance: i, task, status: stay(i, task) })
         .collect()
 }
 
 /// Simulates all pending migrations in the deployer's order, because capacity that one task takes
 /// is unavailable to the next.
-fn verdicts(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
+fn simulate_migrations(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
     let apps: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
     let mut plan = None;
     let mut verdicts = BTreeMap::new();
@@ -99,8 +99,7 @@ fn verdicts(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
         let Some(app) = sets.app else { continue };
         let Some(movers) = plan_migration(state, app, &sets, &mut plan) else { continue };
         for instance in movers.staying {
-            verdicts
-                .insert(instance.id.clone(), DrainStatus::NoCapacity(movers.in_the_way.clone()));
+            verdicts.insert(instance.id.clone(), DrainStatus::NoCapacity(movers.blockers.clone()));
         }
     }
     verdicts

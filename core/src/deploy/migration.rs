@@ -25,11 +25,11 @@ enum Cause {
 
 /// The tasks of an app that migrate now.
 pub(super) struct Migration<'a> {
-    pub going: Vec<&'a Instance>,
+    pub migrating: Vec<&'a Instance>,
     /// Tasks that should move but fit nowhere else.
     pub staying: Vec<&'a Instance>,
     /// For each agent, the reasons why those tasks do not fit there.
-    pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
+    pub blockers: Vec<(AgentId, Vec<Reason>)>,
     /// All active instances of the app.
     all: Vec<&'a Instance>,
     cause: Cause,
@@ -63,10 +63,10 @@ pub(super) fn plan_migration<'a>(
     // A task that fits nowhere else is neither stopped nor replaced, because a misplaced task is
     // better than none. Enough of them stay to reach the app's count together with its well-placed
     // and migrated tasks.
-    let stay = app.instances.saturating_sub(good.saturating_add(promise.landing));
+    let stay = app.instances.saturating_sub(good.saturating_add(promise.placed));
     wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
-    Some(Migration { going: wanted, staying, in_the_way: promise.blockers, all, cause })
+    Some(Migration { migrating: wanted, staying, blockers: promise.blockers, all, cause })
 }
 
 /// Returns the tasks that should migrate next, and the reason.
@@ -107,14 +107,14 @@ pub(super) fn moves<'a>(
     plan: &mut Option<CapacityPlan<'a>>,
 ) -> Option<Moves> {
     let movers = plan_migration(state, app, sets, plan)?;
-    if movers.going.is_empty() {
+    if movers.migrating.is_empty() {
         return None;
     }
-    let going: BTreeSet<&InstanceId> = movers.going.iter().map(|going| &going.id).collect();
+    let going: BTreeSet<&InstanceId> = movers.migrating.iter().map(|going| &going.id).collect();
     let mut moving = sets.clone();
     moving.new = movers.all;
     moving.new.retain(|instance| !going.contains(&instance.id));
-    moving.old = movers.going;
+    moving.old = movers.migrating;
     Some(match movers.cause {
         Cause::Misplaced => restart::moves(app, &moving, moving.new_ready_count()),
         Cause::Rebalance => {

@@ -33,7 +33,7 @@ pub struct VersionProgress {
     /// `None` if there is no such version.
     pub version: Option<Time>,
     /// Desired instances in the current stage; 0 for an old version that is being replaced.
-    pub wanted: u32,
+    pub desired: u32,
     /// Instances that are not stopping.
     pub instances: u32,
     /// Ready instances.
@@ -89,14 +89,14 @@ fn of_app<'a>(
     let held = rollout.filter(|rollout| rollout.is_staged());
     let mut old = set(&sets, &sets.old);
     old.version = rollout.map(|r| r.stable).or(original.map(|app| app.version));
-    old.wanted = held.map_or(0, |rollout| rollout.stable_instances);
+    old.desired = held.map_or(0, |rollout| rollout.stable_instances);
     let mut new = set(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
-    new.wanted = held.map_or(wanted, |rollout| rollout.desired_new_instances(wanted));
+    new.desired = held.map_or(wanted, |rollout| rollout.desired_new_instances(wanted));
     // The green set receives traffic once it is promoted, and all traffic once it is fully ready.
     let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
     new.live = !(second && held.is_some());
-    old.live = !second || held.is_some() || new.ready < new.wanted;
+    old.live = !second || held.is_some() || new.ready < new.desired;
     Progress { app_id, stage, old, new, stopping: sets.stopping, rollout }
 }
 

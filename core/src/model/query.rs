@@ -288,7 +288,7 @@ impl State {
                 reservation: instance.reservation.as_ref(),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
-                closed: closed.get(&instance.app_id).cloned().unwrap_or_default(),
+                ineligible: closed.get(&instance.app_id).cloned().unwrap_or_default(),
                 placed: places
                     .get(&instance.app_id)
                     .into_iter()

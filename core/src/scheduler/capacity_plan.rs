@@ -48,7 +48,7 @@ pub(crate) struct CapacityPlan<'a> {
     /// The host ports reserved by the plan, by agent.
     ports: BTreeMap<AgentId, Vec<u16>>,
     /// Where instances without a task would be placed.
-    landings: Vec<PlannedPlacement<'a>>,
+    placements: Vec<PlannedPlacement<'a>>,
 }
 
 /// A simulated placement of an instance without a task.
@@ -63,7 +63,7 @@ pub(crate) struct PlannedPlacement<'a> {
 pub(crate) struct ReserveOutcome {
     /// How many instances of the app without a task would be placed, including those of earlier
     /// requests.
-    pub landing: u32,
+    pub placed: u32,
     /// For each agent, the reasons why another instance does not fit; empty if all requested
     /// instances fit.
     pub blockers: Vec<(AgentId, Vec<Reason>)>,
@@ -74,7 +74,7 @@ impl<'a> CapacityPlan<'a> {
     /// with the replacements of tasks that are still stopping.
     pub fn of(state: &'a State) -> Self {
         let offers = offers_by_state(state);
-        let mut plan = Self { state, offers, ports: BTreeMap::new(), landings: Vec::new() };
+        let mut plan = Self { state, offers, ports: BTreeMap::new(), placements: Vec::new() };
         let mut demands = state.demands(Time(u64::MAX));
         demands.extend(missing(state));
         plan.place(&demands);
@@ -84,7 +84,7 @@ impl<'a> CapacityPlan<'a> {
     /// Reserves capacity in the plan for `count` more instances of an existing app.
     pub fn reserve(&mut self, app: &'a App, count: u32) -> ReserveOutcome {
         let demand = extra_demand(self.state, app, None);
-        let placed = self.landings.iter().filter(|landing| landing.app.id == app.id);
+        let placed = self.placements.iter().filter(|landing| landing.app.id == app.id);
         let placed = placed.map(|landing| self.place_on(&landing.agent_id));
         let placed: Vec<TaskPlace> = demand.placed.iter().cloned().chain(placed).collect();
         let number = |n: u32| InstanceId::compose(&app.id, &format!("paper-{n}"));
@@ -92,8 +92,8 @@ impl<'a> CapacityPlan<'a> {
             .map(|n| Demand { instance_id: number(n), placed: placed.clone(), ..demand.clone() })
             .collect();
         let in_the_way = self.place(&demands);
-        let landing = self.landings.iter().filter(|landing| landing.app.id == app.id).count();
-        ReserveOutcome { landing: u32::try_from(landing).unwrap_or(u32::MAX), blockers: in_the_way }
+        let landing = self.placements.iter().filter(|landing| landing.app.id == app.id).count();
+        ReserveOutcome { placed: u32::try_from(landing).unwrap_or(u32::MAX), blockers: in_the_way }
     }
 
     /// Returns where the scheduler would place a task that has to leave its agent. Reserves
@@ -101,7 +101,7 @@ impl<'a> CapacityPlan<'a> {
     pub fn destination_of(&self, app: &'a App, leaves: &Instance) -> Option<AgentId> {
         let mut demand = extra_demand(self.state, app, Some(&leaves.id));
         let from = leaves.task.as_ref()?.agent_id.clone();
-        demand.closed.insert(from, Ineligibility::Leaving);
+        demand.ineligible.insert(from, Ineligibility::Leaving);
         let demands = [demand];
         let offers = self.offers_to(&demands);
         let placement = place(&offers, &demands, &Policy::default());
@@ -110,7 +110,7 @@ impl<'a> CapacityPlan<'a> {
 
     /// Where instances without a task would be placed.
     pub fn placements(&self) -> &[PlannedPlacement<'a>] {
-        &self.landings
+        &self.placements
     }
 
     /// Places demands and subtracts their resources. Returns the reasons why the last rejected
@@ -130,7 +130,7 @@ impl<'a> CapacityPlan<'a> {
                 offer.free = offer.free.minus(&need);
             }
             self.ports.entry(agent_id.clone()).or_default().extend(placed.ports);
-            self.landings.push(PlannedPlacement { app: demand.app, agent_id, need });
+            self.placements.push(PlannedPlacement { app: demand.app, agent_id, need });
         }
         placement.refused.into_iter().last().map(|refused| refused.per_agent).unwrap_or_default()
     }
@@ -164,7 +164,7 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>)
         reservation: None,
         placed: tasks.into_iter().map(|task| state.place_of(task)).collect(),
         missing_secrets: state.missing_secrets(app),
-        closed: state.ineligible_agents(&app.id),
+        ineligible: state.ineligible_agents(&app.id),
         avoided: BTreeMap::new(),
     }
 }

@@ -19,7 +19,7 @@ impl<'a> FreeDevices<'a> {
         if requests.is_empty() {
             return Ok(());
         }
-        let served = self.serve(requests);
+        let served = self.match_requests(requests);
         let missing = requests.iter().zip(&served).filter(|(_, served)| served.is_none());
         let reason = |(request, _): (&DeviceRequest, _)| Reason::DeviceMissing {
             id: request.id.clone(),
@@ -32,7 +32,7 @@ impl<'a> FreeDevices<'a> {
     /// Allocates devices, in request order, for requests that [`FreeDevices::check`] accepted.
     pub fn take(&mut self, requests: &[DeviceRequest]) -> Vec<HeldDevice> {
         let mut held = Vec::new();
-        for at in self.serve(requests).into_iter().flatten() {
+        for at in self.match_requests(requests).into_iter().flatten() {
             let (device, taken) = &mut self.devices[at];
             *taken = !device.shared;
             held.push(HeldDevice { key: device.key.clone(), shared: device.shared });
@@ -42,7 +42,7 @@ impl<'a> FreeDevices<'a> {
 
     /// Matches a device to each request. A device that fits two requests goes to the request
     /// without an alternative, so that the order of the requests cannot cause a failure.
-    fn serve(&self, requests: &[DeviceRequest]) -> Vec<Option<usize>> {
+    fn match_requests(&self, requests: &[DeviceRequest]) -> Vec<Option<usize>> {
         let mut served = vec![None; requests.len()];
         for request in 0..requests.len() {
             let mut tried = vec![false; self.devices.len()];

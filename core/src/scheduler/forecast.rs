@@ -27,7 +27,7 @@ pub struct Forecast {
     /// [`Reason::FUNNEL`]; empty if all instances fit.
     pub blockers: Vec<(AgentId, Vec<Reason>)>,
     /// Agents without a current offer, because they are unreachable or reconnecting.
-    pub silent: Vec<AgentId>,
+    pub without_offer: Vec<AgentId>,
 }
 
 /// Predicts where the instances of this definition of `app` would run. Resources of the tasks that
@@ -59,7 +59,7 @@ fn simulate(
     let mut offers = without_reserved(state, offers);
     let silent = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
     let silent = silent.cloned().collect();
-    let mut forecast = Forecast { silent, desired: wanted, ..Forecast::default() };
+    let mut forecast = Forecast { without_offer: silent, desired: wanted, ..Forecast::default() };
     return_resources(&mut offers, &going);
     // Like the scheduler, consider only tasks of this configuration for constraints.
     let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
@@ -75,7 +75,7 @@ fn simulate(
             reservation: reservations.next(),
             placed: placed.clone(),
             missing_secrets: missing.clone(),
-            closed: closed.clone(),
+            ineligible: closed.clone(),
             avoided: BTreeMap::new(),
         })
         .collect();

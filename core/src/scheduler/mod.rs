@@ -217,7 +217,7 @@ fn reasons_against(
     if let Some(kept) = demand.reservation.filter(|r| r.agent_id != open.offer.agent_id) {
         reasons.push(Reason::NoCorrespondingReservationFound { host: kept.host.clone() });
     }
-    match demand.closed.get(&open.offer.agent_id) {
+    match demand.ineligible.get(&open.offer.agent_id) {
         Some(Ineligibility::Draining) => {
             reasons.push(Reason::AgentMaintenance { host: open.offer.hostname.clone() });
         }

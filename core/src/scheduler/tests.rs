@@ -236,7 +236,7 @@ fn demands(apps: &[&'static App]) -> Vec<Demand<'static>> {
         reservation: None,
         placed: vec![],
         missing_secrets: vec![],
-        closed: <_>::default(),
+        ineligible: <_>::default(),
         avoided: <_>::default(),
     };
     apps.iter().enumerate().map(demand).collect()

@@ -23,10 +23,10 @@ impl Cidr {
     /// invalid entry matches none.
     pub fn list_admits(list: &[String], client: IpAddr) -> bool {
         list.is_empty()
-            || list.iter().filter_map(|text| Cidr::parse(text)).any(|net| net.holds(client))
+            || list.iter().filter_map(|text| Cidr::parse(text)).any(|net| net.contains(client))
     }
 
-    pub fn holds(self, ip: IpAddr) -> bool {
+    pub fn contains(self, ip: IpAddr) -> bool {
         let shift = |length: u8| u32::from(length.saturating_sub(self.bits));
         match (self.ip, ip) {
             (IpAddr::V4(own), IpAddr::V4(ip)) => {

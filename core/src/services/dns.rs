@@ -114,7 +114,7 @@ impl DnsRecords {
                     at.name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(port))
                 });
                 known |= named;
-                named && speaks(at.protocol, protocol)
+                named && supports_protocol(at.protocol, protocol)
             });
             let wanted: Vec<usize> = wanted.map(|(at, _)| at).collect();
             for backend in service.serving() {
@@ -183,7 +183,7 @@ impl DnsRecords {
     }
 }
 
-fn speaks(port: Protocol, protocol: &str) -> bool {
+fn supports_protocol(port: Protocol, protocol: &str) -> bool {
     port == Protocol::UdpTcp || port.as_str() == protocol
 }
 

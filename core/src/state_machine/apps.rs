@@ -207,7 +207,7 @@ fn overlay<K: Ord + Clone, V: Clone>(now: &mut BTreeMap<K, V>, drafted: &BTreeMa
 fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     let id = app.id.clone();
     let version = app.version;
-    let works = state.level >= level::HISTORY && state.works(&id);
+    let works = state.level >= level::HISTORY && state.has_healthy_task(&id);
     let Some(record) = state.apps.get_mut(&id) else {
         return create(state, app, events);
     };

@@ -7,7 +7,7 @@ use crate::model::{AppId, AuditEntry, AuditRecord, State};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Audit records retained per app.
-const NOTES_MAX: usize = 50;
+const AUDIT_RECORDS_MAX: usize = 50;
 /// The maximum number of those records that may be autoscaling events.
 const SCALINGS_MAX: usize = 20;
 
@@ -72,7 +72,7 @@ pub(super) fn add(notes: &mut VecDeque<AuditRecord>, note: AuditRecord) {
         let oldest = notes.iter().position(scaled);
         oldest.and_then(|place| notes.remove(place));
     }
-    while notes.len() > NOTES_MAX {
+    while notes.len() > AUDIT_RECORDS_MAX {
         notes.pop_front();
     }
 }

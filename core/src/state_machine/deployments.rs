@@ -76,7 +76,7 @@ fn empty_steps(state: &State, deployment: &Deployment) -> u32 {
 /// Marks the configurations of a finished deployment as known good.
 fn mark_known_good<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>) {
     for id in apps {
-        if state.works(id)
+        if state.has_healthy_task(id)
             && let Some(record) = state.apps.get_mut(id)
         {
             record.worked.insert(record.app.last_config_change);

@@ -47,7 +47,7 @@ pub(super) fn draft(
     for change in changes {
         match change {
             GroupChange::Create { id, dependencies } => {
-                if present(state, &groups, id).is_some() {
+                if drafted_or_stored(state, &groups, id).is_some() {
                     return Err(Rejection::GroupExists(id.clone()));
                 }
                 put_draft(state, &mut groups, id, dependencies);
@@ -56,7 +56,7 @@ pub(super) fn draft(
                 put_draft(state, &mut groups, id, dependencies);
             }
             GroupChange::Remove(id) => {
-                if present(state, &groups, id).is_none() {
+                if drafted_or_stored(state, &groups, id).is_none() {
                     return Err(Rejection::GroupUnknown(id.clone()));
                 }
                 remove_draft(state, &mut groups, id, apps);
@@ -66,7 +66,7 @@ pub(super) fn draft(
     Ok(groups)
 }
 
-fn present(state: &State, groups: &Groups, id: &GroupId) -> Option<GroupRecord> {
+fn drafted_or_stored(state: &State, groups: &Groups, id: &GroupId) -> Option<GroupRecord> {
     match groups.get(id) {
         Some(drafted) => drafted.clone(),
         None => state.group(id),
@@ -74,7 +74,7 @@ fn present(state: &State, groups: &Groups, id: &GroupId) -> Option<GroupRecord> 
 }
 
 fn put_draft(state: &State, groups: &mut Groups, id: &GroupId, dependencies: &[AppId]) {
-    let earlier = present(state, groups, id).unwrap_or_default();
+    let earlier = drafted_or_stored(state, groups, id).unwrap_or_default();
     let record = GroupRecord { dependencies: dependencies.to_vec(), ..earlier };
     groups.insert(id.clone(), Some(record));
 }
@@ -116,7 +116,7 @@ pub(super) fn check_paths(
         let alike = stored.take_while(|other| other.0.starts_with(id.as_str()));
         let left: Vec<GroupId> = alike.filter(|other| in_the_way(other)).cloned().collect();
         for other in left {
-            let record = present(state, groups, &other);
+            let record = drafted_or_stored(state, groups, &other);
             if record.is_some_and(|record| !record.dependencies.is_empty()) {
                 return Err(Rejection::PathTaken(id.clone(), AppId(other.0)));
             }
@@ -131,7 +131,7 @@ pub(super) fn check_paths(
 pub(super) fn stamp(state: &State, draft: &mut Draft) {
     draft.groups.retain(|id, drafted| {
         let (old, new) = (state.group(id), drafted.as_ref());
-        old.as_ref().map(essence) != new.map(essence)
+        old.as_ref().map(settings_of) != new.map(settings_of)
             || (new.is_some() && !state.groups.contains_key(id))
     });
     let changed = draft.changed(state);
@@ -154,14 +154,14 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
             if removed && !revives {
                 continue;
             }
-            let record = present(state, &draft.groups, &id).unwrap_or_default();
+            let record = drafted_or_stored(state, &draft.groups, &id).unwrap_or_default();
             draft.groups.insert(id, Some(GroupRecord { version, ..record }));
         }
     }
 }
 
 /// The part of a record that is not bookkeeping.
-fn essence(record: &GroupRecord) -> (&[AppId], Option<bool>) {
+fn settings_of(record: &GroupRecord) -> (&[AppId], Option<bool>) {
     (&record.dependencies, record.enforce_role)
 }
 
@@ -169,7 +169,7 @@ fn essence(record: &GroupRecord) -> (&[AppId], Option<bool>) {
 pub(super) fn differing(original: &Group, target: &Group) -> BTreeSet<GroupId> {
     let ids = original.groups.keys().chain(target.groups.keys());
     let differs = |id: &&GroupId| {
-        original.groups.get(*id).map(essence) != target.groups.get(*id).map(essence)
+        original.groups.get(*id).map(settings_of) != target.groups.get(*id).map(settings_of)
     };
     ids.filter(differs).cloned().collect()
 }

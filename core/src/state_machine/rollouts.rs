@@ -62,7 +62,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
 fn stable_version(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.level >= level::HISTORY);
     let fails = |record: &&AppRecord| {
-        !record.worked.contains(&old.last_config_change) && !state.works(&old.id)
+        !record.worked.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
     };
     record.filter(fails).and_then(AppRecord::rollback_target).map_or(old.version, |app| app.version)
 }

@@ -154,7 +154,7 @@ pub(super) fn task_ended(
     match end {
         (Outcome::Failed | Outcome::Unknown, _, message) if again => {
             run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
-            run.failed = Some(failed_try(task, message));
+            run.failed = Some(failed_attempt(task, message));
             Vec::new()
         }
         end => finish(state, id, Some(task), end),
@@ -201,7 +201,7 @@ pub(super) fn report(
     Ok(Vec::new())
 }
 
-fn failed_try(task: &Task, message: String) -> FailedAttempt {
+fn failed_attempt(task: &Task, message: String) -> FailedAttempt {
     let (task_id, agent_id, host) = (task.id.clone(), task.agent_id.clone(), task.host.clone());
     FailedAttempt { task_id, agent_id, host, message }
 }
@@ -226,7 +226,7 @@ pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     instance.incarnation = instance.incarnation.saturating_add(1);
     if instance.goal == Goal::Running && instance.incarnation <= run.retries.saturating_add(1) {
         instance.since = now;
-        run.failed = task.as_ref().map(|task| failed_try(task, NO_OUTCOME.into()));
+        run.failed = task.as_ref().map(|task| failed_attempt(task, NO_OUTCOME.into()));
         return Vec::new();
     }
     finish(state, id, task.as_ref(), (Outcome::Unknown, None, NO_OUTCOME.into()))

@@ -15,7 +15,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         // A task that is no longer in the state has already terminated. Its agent learns this from
         // its next assignment set, not from a rejection.
         let Some(instance) = find(state, status) else {
-            events.extend(unknown_end(state, status));
+            events.extend(unknown_task_exit(state, status));
             continue;
         };
         let Some(task) = instance.task.as_mut() else { continue };
@@ -72,7 +72,7 @@ fn newly_failing_checks(state: &State, instance: &Instance, was_bad: &[bool]) ->
 }
 
 /// Returns the event for the exit of a task whose instance has already been removed.
-fn unknown_end(state: &State, status: &TaskStatus) -> Option<Event> {
+fn unknown_task_exit(state: &State, status: &TaskStatus) -> Option<Event> {
     let forgotten = !state.instances.contains_key(&status.task_id.instance()?);
     let (task_id, state) = (status.task_id.clone(), status.state);
     (forgotten && state.is_terminal()).then_some(Event::UnknownTaskEnded { task_id, state })

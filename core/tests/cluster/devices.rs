@@ -130,8 +130,8 @@ fn a_drained_agent_keeps_tasks_that_use_its_devices() {
     bench.must(Command::Drain { agent_id: agent_id.clone() });
     bench.settle();
     let left = deploy::remaining_tasks(&bench.state, &agent_id);
-    assert_eq!((left.len(), &left[0].stay), (1, &DrainStatus::Device));
-    assert!(!left[0].stay.leaves_unaided());
+    assert_eq!((left.len(), &left[0].status), (1, &DrainStatus::Device));
+    assert!(!left[0].status.leaves_unaided());
 }
 
 fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {
@@ -181,7 +181,7 @@ proptest! {
             reservation: None,
             placed: vec![],
             missing_secrets: vec![],
-            closed: <_>::default(),
+            ineligible: <_>::default(),
             avoided: <_>::default(),
         }).collect();
         let placement = place(&offers, &demands, &Policy::default());

@@ -37,7 +37,7 @@ fn working(state: &State, id: &str) -> u32 {
 fn stays(bench: &Bench, agent: &str) -> Vec<DrainStatus> {
     deploy::remaining_tasks(&bench.state, &AgentId::new(agent))
         .into_iter()
-        .map(|left| left.stay)
+        .map(|left| left.status)
         .collect()
 }
 

@@ -317,8 +317,8 @@ fn agents_without_job_support_get_no_runs() {
     let told = concerns(bench.clock + 61_000);
     assert_eq!(told.len(), 1);
     assert_eq!(
-        (&told[0].subject, told[0].concern),
-        (&AlertSubject::Job(name("a")), AlertKind::JobWaits)
+        (&told[0].subject, told[0].kind),
+        (&AlertSubject::Job(name("a")), AlertKind::JobPending)
     );
 }
 

@@ -159,7 +159,7 @@ proptest! {
                 reservation: None,
                 placed: if *app == 0 { earlier.clone() } else { vec![] },
                 missing_secrets: vec![],
-                closed: <_>::default(),
+                ineligible: <_>::default(),
                 avoided: <_>::default(),
             })
             .collect();

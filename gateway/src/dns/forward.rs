@@ -22,7 +22,7 @@ const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
 /// A server is skipped for a while after this many consecutive timeouts, so that clients on an
 /// offline host fail fast.
-const MISSES_MAX: u32 = 3;
+const TIMEOUTS_MAX: u32 = 3;
 const SKIP_DURATION: Duration = Duration::from_secs(10);
 /// Multicast DNS (RFC 6762).
 const LOCAL: &str = "local";
@@ -35,20 +35,20 @@ const RESPONSE_BYTES_MAX: usize = 65_535;
 #[derive(Default)]
 pub(super) struct Forwarder {
     upstream: Mutex<Upstream>,
-    own: Mutex<Vec<IpAddr>>,
-    misses: Mutex<BTreeMap<SocketAddr, Misses>>,
+    own_addresses: Mutex<Vec<IpAddr>>,
+    misses: Mutex<BTreeMap<SocketAddr, Timeouts>>,
 }
 
 /// Consecutive timeouts of one upstream server.
-struct Misses {
+struct Timeouts {
     count: u32,
     last: Instant,
 }
 
 impl Forwarder {
     /// Excludes the gateway's own addresses from the upstream servers.
-    pub fn skip(&self, own: Vec<IpAddr>) {
-        *self.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
+    pub fn set_own_addresses(&self, own: Vec<IpAddr>) {
+        *self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner) = own;
     }
 
     /// Returns the response of the first server that can answer the query.
@@ -57,7 +57,7 @@ impl Forwarder {
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
             return multicast(query, question).await;
         }
-        let own = self.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let own = self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let servers = self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own);
         let mut poor = None;
         for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
@@ -82,8 +82,9 @@ impl Forwarder {
 
     fn is_unresponsive(&self, server: SocketAddr) -> bool {
         let misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
-        let silent =
-            |misses: &Misses| misses.count >= MISSES_MAX && misses.last.elapsed() < SKIP_DURATION;
+        let silent = |misses: &Timeouts| {
+            misses.count >= TIMEOUTS_MAX && misses.last.elapsed() < SKIP_DURATION
+        };
         misses.get(&server).is_some_and(silent)
     }
 
@@ -93,8 +94,8 @@ impl Forwarder {
             true => drop(misses.remove(&server)),
             false => {
                 let known =
-                    misses.entry(server).or_insert(Misses { count: 0, last: Instant::now() });
-                *known = Misses { count: known.count + 1, last: Instant::now() };
+                    misses.entry(server).or_insert(Timeouts { count: 0, last: Instant::now() });
+                *known = Timeouts { count: known.count + 1, last: Instant::now() };
             }
         }
     }
@@ -176,7 +177,7 @@ async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
     match timeout(MULTICAST_TIMEOUT, first).await {
         Ok(Some(answer)) => Some(with_client_id(question, &answer)),
         _ => {
-            let mut nothing = super::zone::response(&Message::from_vec(question).ok()?);
+            let mut nothing = super::zone::empty_response(&Message::from_vec(question).ok()?);
             if query.query_type() != RecordType::AAAA {
                 nothing.metadata.response_code = ResponseCode::NXDomain;
             }
@@ -277,7 +278,7 @@ mod tests {
         assert_eq!(answer.expect("an answer"), b"\x12\x34answer");
 
         let forwarder = Forwarder::default();
-        for _ in 1..MISSES_MAX {
+        for _ in 1..TIMEOUTS_MAX {
             forwarder.record_result(address, false);
             assert!(!forwarder.is_unresponsive(address));
         }

@@ -79,7 +79,7 @@ impl Dns {
 
     /// Records the gateway's own addresses, so that it never forwards queries to itself.
     pub fn set_own_addresses(&self, addresses: Vec<IpAddr>) {
-        self.forwarder.skip(addresses);
+        self.forwarder.set_own_addresses(addresses);
     }
 
     /// Waits for in-flight queries to complete, up to the given timeout.
@@ -97,7 +97,7 @@ impl Dns {
             return None;
         }
         let refuse = |code| {
-            let mut answer = zone::response(&question);
+            let mut answer = zone::empty_response(&question);
             answer.metadata.response_code = code;
             answer.to_vec().ok()
         };
@@ -111,7 +111,7 @@ impl Dns {
         let (names, name) = (self.names(), query.name().to_ascii());
         if DnsRecords::is_ours(&name) || names.is_vip(&name) {
             return encode_or_truncate(
-                &zone::answer(&names, &question, way.local_ip),
+                &zone::authoritative_response(&names, &question, way.local_ip),
                 &question,
                 way.tcp,
             );
@@ -227,7 +227,8 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let way = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    let way =
+        QueryContext { recursive: false, tcp: false, local_ip: IpAddr::V4(Ipv4Addr::LOCALHOST) };
     let answer = runtime.block_on(Dns::default().respond(bytes, way));
     assert!(answer.is_none_or(|answer| answer.len() <= QUERY_BYTES_MAX));
 }

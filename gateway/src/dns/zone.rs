@@ -13,7 +13,7 @@ const TTL: u32 = 5;
 const PAYLOAD_BYTES: u16 = 1232;
 
 /// Returns an empty response to a query.
-pub(super) fn response(question: &Message) -> Message {
+pub(super) fn empty_response(question: &Message) -> Message {
     let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
     answer.metadata = Metadata::response_from_request(&question.metadata);
     answer.metadata.recursion_available = true;
@@ -27,8 +27,12 @@ pub(super) fn response(question: &Message) -> Message {
 }
 
 /// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
-pub(super) fn answer(names: &DnsRecords, question: &Message, at: IpAddr) -> Message {
-    let mut answer = response(question);
+pub(super) fn authoritative_response(
+    names: &DnsRecords,
+    question: &Message,
+    at: IpAddr,
+) -> Message {
+    let mut answer = empty_response(question);
     answer.metadata.authoritative = true;
     let Some(query) = question.queries.first() else { return answer };
     let name = query.name().to_ascii();

@@ -45,8 +45,8 @@ const ACCEPT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) struct Sources {
     pub table: ServiceTable,
     /// The table's version, assigned by the leader.
-    pub number: u64,
-    pub machine: NodeNetwork,
+    pub version: u64,
+    pub node: NodeNetwork,
 }
 
 /// Manages the service ports of this node.
@@ -124,7 +124,7 @@ impl Services {
     /// Stops serving all service ports.
     pub async fn close(mut self) {
         self.tasks.shutdown().await;
-        let table = self.sources.borrow().machine.services.clone();
+        let table = self.sources.borrow().node.services.clone();
         if let Some(table) = table {
             remove_table(&table).await;
         }
@@ -144,9 +144,7 @@ impl PeerNodes {
         let mut now = Watchlist::new();
         for service in sources.table.services.values() {
             let tcp = service.ports.iter().position(|port| port.protocol != Protocol::Udp);
-            for task in
-                service.backends.iter().filter(|task| Some(task.ip) != sources.machine.reach)
-            {
+            for task in service.backends.iter().filter(|task| Some(task.ip) != sources.node.reach) {
                 if let IpAddr::V4(ip) = task.ip
                     && !ip.is_loopback()
                 {
@@ -183,7 +181,7 @@ async fn reconcile_loop(
     let (mut known_silent, mut checked) = (BTreeSet::new(), Instant::now());
     loop {
         let now = sources.borrow_and_update().clone();
-        let table = now.machine.services.as_deref();
+        let table = now.node.services.as_deref();
         let has_ports =
             table.is_some() && now.table.services.values().any(|service| !service.ports.is_empty());
         machines.watch(&now);
@@ -191,17 +189,17 @@ async fn reconcile_loop(
             entrance.invalidate_rules();
             last = None;
         }
-        let UnreachableNodes { all: silent, never } =
+        let UnreachableNodes { all: silent, never_reached: never } =
             machines.unreachable.borrow_and_update().clone();
         let seen = if has_ports {
             observe_host(&entrance, silent.clone())
         } else {
             HostObservation::default()
         };
-        let plan = Plan::of(&now.table, &now.machine, &seen);
+        let plan = Plan::of(&now.table, &now.node, &seen);
         let inside = cluster_networks(&now);
         if last.as_ref() != Some(&(plan.clone(), inside.clone())) {
-            relay.set_state(RoutingState { plan: plan.clone(), inside: inside.clone() });
+            relay.set_state(RoutingState { plan: plan.clone(), cluster_networks: inside.clone() });
             let refused = match left {
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
@@ -226,7 +224,7 @@ async fn reconcile_loop(
         }
         known_silent = silent;
         relay.close_idle();
-        serves.send_if_modified(|known| std::mem::replace(known, now.number) != now.number);
+        serves.send_if_modified(|known| std::mem::replace(known, now.version) != now.version);
         let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
         alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
         // Check the firewall last, so that reading its rules does not delay an update.
@@ -275,8 +273,8 @@ fn delete_node_flows(ip: IpAddr) {
 fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
     let whole = |ip: IpAddr| Cidr { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
     let nodes = sources.table.nodes.iter().map(|node| whole(node.ip));
-    let own = sources.machine.reach.map(whole);
-    let bridge = sources.machine.bridge.map(|(ip, bits)| Cidr { ip: ip.into(), bits });
+    let own = sources.node.reach.map(whole);
+    let bridge = sources.node.bridge.map(|(ip, bits)| Cidr { ip: ip.into(), bits });
     let all: BTreeSet<Cidr> = nodes.chain(own).chain(bridge).collect();
     all.into_iter().collect()
 }

@@ -32,8 +32,8 @@ pub(crate) struct Plan {
     /// Service ports that other processes or tasks on this host use.
     pub occupied: BTreeSet<u16>,
     /// The HTTP routes.
-    pub web: HttpRoutes<Arc<Target>>,
-    pub proof: Option<AcmeChallenge>,
+    pub http_routes: HttpRoutes<Arc<Target>>,
+    pub acme_challenge: Option<AcmeChallenge>,
 }
 
 /// The backends and options of a port.
@@ -94,8 +94,8 @@ impl Plan {
         if machine.services.is_none() {
             return plan;
         }
-        plan.proof.clone_from(&table.proof);
-        let node = LocalNode { machine, observed: seen };
+        plan.acme_challenge.clone_from(&table.proof);
+        let node = LocalNode { network: machine, observed: seen };
         let mut ports: BTreeMap<(Transport, u16), Target> = BTreeMap::new();
         for (app, service) in &table.services {
             for (at, port) in service.ports.iter().enumerate() {
@@ -115,7 +115,11 @@ impl Plan {
                 if let Some(route) = &port.http {
                     let options = PortOptions { open_to, ..port.options };
                     let target = Target { options, ..target(Transport::Tcp) }.into();
-                    plan.web.add(&RouteEntry { route: route.clone(), app: app.clone(), target });
+                    plan.http_routes.add(&RouteEntry {
+                        route: route.clone(),
+                        app: app.clone(),
+                        target,
+                    });
                 }
                 for number in port.numbers().filter(|number| !port.taken.contains_key(number)) {
                     for transport in transports(port.protocol) {
@@ -137,8 +141,8 @@ impl Plan {
                 }
             }
         }
-        plan.web.sort();
-        for (port, kind) in WEB_PORTS.into_iter().filter(|_| !plan.web.is_empty()) {
+        plan.http_routes.sort();
+        for (port, kind) in WEB_PORTS.into_iter().filter(|_| !plan.http_routes.is_empty()) {
             if node.uses_port(Transport::Tcp, port) {
                 plan.occupied.insert(port);
                 continue;
@@ -159,7 +163,7 @@ impl Plan {
 
 /// The node on which this gateway runs.
 struct LocalNode<'a> {
-    machine: &'a NodeNetwork,
+    network: &'a NodeNetwork,
     observed: &'a HostObservation,
 }
 
@@ -171,13 +175,13 @@ impl LocalNode<'_> {
             Transport::Udp => &self.observed.udp,
         };
         by_program.contains(&number)
-            || self.machine.held.contains(&number)
+            || self.network.held.contains(&number)
             || self.container(transport, number).is_some()
     }
 
     fn container(&self, transport: Transport, number: u16) -> Option<SocketAddr> {
         let udp = transport == Transport::Udp;
-        let published = self.machine.published.iter();
+        let published = self.network.published.iter();
         let mut published = published.filter(|one| one.udp == udp && one.port == number);
         published.next().map(|one| one.to.into())
     }
@@ -186,7 +190,7 @@ impl LocalNode<'_> {
     /// `at`.
     fn has_local_task_on(&self, service: &Service, at: usize, number: u16) -> bool {
         let has = |task: &Backend| task.ports.get(at) == Some(&number);
-        service.backends.iter().any(|task| is_local(task, self.machine) && has(task))
+        service.backends.iter().any(|task| is_local(task, self.network) && has(task))
     }
 
     fn servers(&self, service: &Service, at: usize, transport: Transport) -> Vec<ResolvedBackend> {
@@ -206,7 +210,7 @@ impl LocalNode<'_> {
     /// Returns the address at which this node reaches a task's port.
     fn address(&self, task: &Backend, at: usize, transport: Transport) -> Option<SocketAddr> {
         let port = *task.ports.get(at).filter(|port| **port != 0)?;
-        let machine = self.machine;
+        let machine = self.network;
         if !is_local(task, machine) {
             let known = !task.ip.is_loopback() && !task.ip.is_unspecified();
             return known.then(|| SocketAddr::new(task.ip, port));

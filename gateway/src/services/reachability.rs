@@ -52,7 +52,7 @@ struct Peer {
 pub(crate) struct UnreachableNodes {
     pub all: BTreeSet<IpAddr>,
     /// Nodes that were never reachable, because they are behind NAT or a firewall.
-    pub never: BTreeSet<IpAddr>,
+    pub never_reached: BTreeSet<IpAddr>,
 }
 
 /// The nodes to watch, each with a TCP port of one of its tasks.
@@ -102,7 +102,7 @@ impl Peers {
         };
         let is_down = |peer: &Peer| peer.has_replied && peer.unanswered > LOST_PINGS_MAX;
         let (down, blocked) = (those(is_down), those(|peer| peer.connects == Some(false)));
-        UnreachableNodes { all: &down | &blocked, never: &blocked - &down }
+        UnreachableNodes { all: &down | &blocked, never_reached: &blocked - &down }
     }
 }
 
@@ -252,14 +252,17 @@ mod tests {
         peers.probed(ip(1), true);
         peers.probed(ip(2), true);
         peers.probed(ip(3), false);
-        assert_eq!(peers.unreachable(), UnreachableNodes { all: set(&[1, 3]), never: set(&[3]) });
+        assert_eq!(
+            peers.unreachable(),
+            UnreachableNodes { all: set(&[1, 3]), never_reached: set(&[3]) }
+        );
         assert!((0..PROBE_INTERVAL_ROUNDS).all(|_| peers.next_round(ip(2)).1.is_none()));
         assert!((0..PROBE_INTERVAL_ROUNDS).any(|_| peers.next_round(ip(3)).1.is_some()));
         // An incoming ping does not prove that an unreachable node can be reached.
         peers.received(ip(1), Echo::Request);
         assert!(peers.next_round(ip(1)).0);
         [1, 3].into_iter().for_each(|last| peers.received(ip(last), Echo::Reply));
-        assert_eq!(peers.unreachable().never, set(&[3]), "pings do not open its TCP ports");
+        assert_eq!(peers.unreachable().never_reached, set(&[3]), "pings do not open its TCP ports");
         peers.probed(ip(3), true);
         assert_eq!(peers.unreachable(), UnreachableNodes::default());
         peers.received(ip(1), Echo::Request);

@@ -38,7 +38,7 @@ const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct Relay {
     state: Arc<RwLock<Arc<RoutingState>>>,
     connections: Connections,
-    web: Arc<HttpProxy>,
+    http: Arc<HttpProxy>,
     waker: Arc<Waker>,
     connection_slots: Arc<Semaphore>,
 }
@@ -48,12 +48,13 @@ pub(crate) struct Relay {
 pub(super) struct RoutingState {
     pub plan: Plan,
     /// Cluster-internal networks.
-    pub inside: Vec<Cidr>,
+    pub cluster_networks: Vec<Cidr>,
 }
 
 impl RoutingState {
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
-        let inside = || client.is_loopback() || self.inside.iter().any(|net| net.holds(client));
+        let inside =
+            || client.is_loopback() || self.cluster_networks.iter().any(|net| net.contains(client));
         let open = target.options.open_to == PortExposure::Network;
         (open && Cidr::list_admits(&target.clients, client.to_canonical())) || inside()
     }
@@ -67,18 +68,18 @@ impl Relay {
             (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
         let web = HttpProxy::new(known.clone(), connections.clone(), silent, waker.clone()).into();
-        Self { state: known, connections, web, waker, connection_slots: room }
+        Self { state: known, connections, http: web, waker, connection_slots: room }
     }
 
     pub fn set_state(&self, known: RoutingState) {
-        self.web.prune(&known.plan);
+        self.http.prune(&known.plan);
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = known.into();
         self.waker.notify();
     }
 
     /// Releases idle connections and their memory.
     pub fn close_idle(&self) {
-        self.web.close_idle();
+        self.http.close_idle();
     }
 
     fn state(&self) -> Arc<RoutingState> {
@@ -128,12 +129,12 @@ impl Relay {
         let is_web = match target.kind {
             PortKind::Any => false,
             PortKind::Http => true,
-            PortKind::Https => target.app.is_none() || self.web.has_route(&client).await,
+            PortKind::Https => target.app.is_none() || self.http.has_route(&client).await,
         };
         if is_web {
             drop(known);
             set_socket_options(&client)?;
-            Box::pin(self.web.clone().serve(client, visit)).await;
+            Box::pin(self.http.clone().serve(client, visit)).await;
             return Ok(());
         }
         if !known.accepts(target, whom) {
@@ -192,17 +193,17 @@ impl Relay {
     }
 
     pub fn traffic(&self, with_log: bool) -> Traffic {
-        self.web.traffic(with_log)
+        self.http.traffic(with_log)
     }
 
     /// Makes clients reconnect for their next request, which the next gateway then serves.
     pub fn start_draining(&self) {
-        self.web.start_draining();
+        self.http.start_draining();
     }
 
     /// Sets the certificates for HTTPS.
     pub fn set_certificates(&self, certificates: BTreeMap<String, Secret>) {
-        self.web.set_certificates(&certificates);
+        self.http.set_certificates(&certificates);
     }
 
     /// Selects the backend for a UDP client of a service port. The client stays with its previous
@@ -267,7 +268,7 @@ mod tests {
     fn a_cidr_contains_the_addresses_with_its_prefix() {
         let holds = |net: &str, bits: u8, ip: &str| {
             let network = Cidr::parse(&format!("{net}/{bits}")).expect("a network");
-            network.holds(ip.parse().expect("an address"))
+            network.contains(ip.parse().expect("an address"))
         };
         assert!(holds("10.228.0.1", 22, "10.228.3.255") && !holds("10.228.0.1", 22, "10.228.4.0"));
         assert!(holds("10.0.0.1", 32, "10.0.0.1") && !holds("10.0.0.1", 32, "10.0.0.2"));

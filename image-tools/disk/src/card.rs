@@ -43,7 +43,7 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
     }
     bramble::check(bramble.as_deref(), &settings)?;
     let target = Target::existing(path)?;
-    if let (Some(token), Some(held)) = (&settings.token, target.founding())
+    if let (Some(token), Some(held)) = (&settings.token, target.bootstrap_file())
         && token_of(&held) != *token
     {
         return Err(DiskError::Refused(format!(
@@ -53,7 +53,7 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
             cluster_name_of(&held)
         )));
     }
-    target.change(&Changes { settings, founding: None })?;
+    target.change(&Changes { settings, bootstrap_file: None })?;
     let told = [format!("{}: settings written", path.display())];
     Ok(told.into_iter().chain(missing_token_warning(&target)).collect())
 }
@@ -65,11 +65,11 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
 /// If the image, keys or card are missing or invalid, nothing is written. If a write fails, the
 /// card is left unbootable.
 pub fn flash(image: &Path, device: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
-    let mut changes = Changes { settings: order.settings, founding: None };
+    let mut changes = Changes { settings: order.settings, bootstrap_file: None };
     let image = Image::open(image)?;
     let mut target = Target::open(device)?;
     let shown = device.display().to_string();
-    let held = target.founding();
+    let held = target.bootstrap_file();
     let cluster = order.cluster.unwrap_or_default();
     let part = if cluster.is_empty() {
         None
@@ -84,7 +84,7 @@ pub fn flash(image: &Path, device: &Path, order: CardOptions) -> Result<Vec<Stri
         Some(CardRole::Bootstraps(founding)) => Some(founding),
         _ => None,
     };
-    let lost = held.filter(|_| founding.is_none_or(|founding| !founding.again));
+    let lost = held.filter(|_| founding.is_none_or(|founding| !founding.is_reflash));
     let lost = lost.and_then(|held| OverwrittenBootstrap::new(&held, &order.keys, &shown));
     // The new bootstrap file replaces an earlier one for a cluster of the same name.
     let lost = lost.filter(|lost| founding.is_none() || lost.cluster != cluster);

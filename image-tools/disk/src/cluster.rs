@@ -42,7 +42,7 @@ pub enum CardRole {
 pub struct BootstrapWrite {
     mark: BootstrapRecord,
     /// The card already has the bootstrap file.
-    pub again: bool,
+    pub is_reflash: bool,
     /// Prevents other processes from writing a bootstrap card concurrently.
     _lock: Flock<File>,
 }
@@ -69,7 +69,7 @@ pub struct OverwrittenBootstrap {
     /// `None` if the cluster's keys are not in the directory or no card was recorded.
     mark: Option<BootstrapRecord>,
     /// Whether the keys are in the directory.
-    here: bool,
+    has_keys: bool,
 }
 
 impl ClusterKeys {
@@ -167,9 +167,10 @@ impl ClusterKeys {
         }
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let id = format!("{:x}", since.as_nanos());
-        changes.founding = Some(format!("{}\n{CARD}{id}\n", founding.trim_end()).into_bytes());
+        changes.bootstrap_file =
+            Some(format!("{}\n{CARD}{id}\n", founding.trim_end()).into_bytes());
         let mark = BootstrapRecord { path: mark, card: card.into(), id };
-        Ok(CardRole::Bootstraps(BootstrapWrite { mark, again: held.is_some(), _lock: lock }))
+        Ok(CardRole::Bootstraps(BootstrapWrite { mark, is_reflash: held.is_some(), _lock: lock }))
     }
 }
 
@@ -253,7 +254,7 @@ impl OverwrittenBootstrap {
             return None;
         }
         let mark = text.map(|_| BootstrapRecord { path, card: card.into(), id });
-        Some(OverwrittenBootstrap { cluster, mark, here })
+        Some(OverwrittenBootstrap { cluster, mark, has_keys: here })
     }
 
     /// Records the start of the write. The card's state is unknown until the write completes.
@@ -278,7 +279,7 @@ impl fmt::Display for OverwrittenBootstrap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = &self.cluster;
         write!(f, "Cluster {cluster} no longer has a bootstrap card: ")?;
-        if !self.here {
+        if !self.has_keys {
             write!(f, "remove {cluster}.founded from its key directory, and ")?;
         }
         write!(f, "flash another card with --cluster {cluster}.")
@@ -291,7 +292,7 @@ impl BootstrapWrite {
     /// # Errors
     /// See [`BootstrapWrite::placed`].
     pub fn begin(&self) -> Result<(), DiskError> {
-        if self.again { self.placed() } else { Ok(()) }
+        if self.is_reflash { self.placed() } else { Ok(()) }
     }
 
     /// Records that the card has the bootstrap file but is not bootable yet.
@@ -354,7 +355,7 @@ mod tests {
         let founds = |held| match give(held).unwrap() {
             (CardRole::Bootstraps(founding), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
-                let holds = changes.founding.unwrap();
+                let holds = changes.bootstrap_file.unwrap();
                 assert!(holds.starts_with(KEY));
                 (founding, holds)
             }
@@ -364,7 +365,7 @@ mod tests {
             (CardRole::Bootstraps(_), _) => panic!("two bootstrap cards"),
             (CardRole::Joins(other), changes) => {
                 assert_eq!(
-                    (changes.founding, changes.settings.cluster.as_deref()),
+                    (changes.bootstrap_file, changes.settings.cluster.as_deref()),
                     (None, Some("home"))
                 );
                 other
@@ -379,9 +380,9 @@ mod tests {
         fs::write(dir.path().join("home.founding"), KEY).unwrap();
         let role = Some("agent".into());
         let agent = Settings { role, ..Settings::default() };
-        let mut agent = Changes { settings: agent, founding: None };
+        let mut agent = Changes { settings: agent, bootstrap_file: None };
         assert!(matches!(keys.assign("/dev/sdx", None, &mut agent), Ok(CardRole::Joins(_))));
-        assert_eq!(agent.founding, None);
+        assert_eq!(agent.bootstrap_file, None);
         // An interrupted write does not use up the bootstrap file. Other cards join during the
         // write.
         drop(founds(None));

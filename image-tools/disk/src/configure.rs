@@ -14,12 +14,12 @@ use std::path::Path;
 pub struct Changes {
     pub settings: Settings,
     /// The bootstrap file to write to the partition.
-    pub founding: Option<Vec<u8>>,
+    pub bootstrap_file: Option<Vec<u8>>,
 }
 
 impl Changes {
     pub fn is_empty(&self) -> bool {
-        self.settings.is_empty() && self.founding.is_none()
+        self.settings.is_empty() && self.bootstrap_file.is_none()
     }
 }
 
@@ -97,7 +97,7 @@ pub fn change_at<D: Read + Write + Seek>(
                 return Err(DiskError::Refused(format!("{file} in {name}: {error}")));
             }
         },
-        Err(super::fat::FatError::Absent(_)) => config::TEMPLATE.to_string(),
+        Err(super::fat::FatError::NotFound(_)) => config::TEMPLATE.to_string(),
         Err(error) => {
             return Err(error).with_context(|| format!("failed to read {}", layout::CONFIG_FILE));
         }
@@ -109,7 +109,7 @@ pub fn change_at<D: Read + Write + Seek>(
     if new != old {
         write(layout::CONFIG_FILE, new.as_bytes())?;
     }
-    if let Some(founding) = &changes.founding {
+    if let Some(founding) = &changes.bootstrap_file {
         write(layout::FOUNDING_FILE, founding)?;
     }
     editor.finish().with_context(|| format!("failed to write to {name}"))?;
@@ -167,14 +167,14 @@ mod tests {
         disk.get_mut().resize(end as usize, 0);
         let settings = Settings { hostname: Some("pi-1".into()), ..Settings::default() };
         let founding = Some(b"founding".to_vec());
-        change(&mut disk, "card", &Changes { settings, founding }).unwrap();
+        change(&mut disk, "card", &Changes { settings, bootstrap_file: founding }).unwrap();
         let mut file = |name: &str| read(&mut disk, "card", 1, name).unwrap();
         assert_eq!(file(layout::FOUNDING_FILE), b"founding");
         assert_eq!(file("boot/grub/grubenv"), vec![b'#'; 1024]);
         assert!(String::from_utf8(file(layout::CONFIG_FILE)).unwrap().contains("pi-1"));
         let before = disk.get_ref().clone();
         let bad = Settings { role: Some("boss".into()), ..Settings::default() };
-        let changes = Changes { settings: bad, founding: None };
+        let changes = Changes { settings: bad, bootstrap_file: None };
         assert!(change(&mut disk, "card", &changes).is_err());
         assert!(*disk.get_ref() == before);
         let empty = std::io::Cursor::new(vec![0; 4096]);

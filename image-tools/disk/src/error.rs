@@ -15,7 +15,7 @@ pub enum DiskError {
     #[error("{0} is not a bramble image: {1}")]
     Mbr(String, MbrError),
     #[error("not installed: {programs} (on Debian: apt-get install {packages})")]
-    NoTool { programs: String, packages: String },
+    MissingTools { programs: String, packages: String },
     #[error("{program} failed: {said}")]
     Tool { program: String, said: String },
     /// The request was rejected for the given reason.

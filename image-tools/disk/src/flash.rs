@@ -39,7 +39,7 @@ pub struct Flashed {
 /// A raw or compressed image file.
 pub struct Image {
     path: PathBuf,
-    packing: Compression,
+    compression: Compression,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,14 +65,14 @@ impl Image {
             }
             _ => Compression::None,
         };
-        Ok(Image { path: path.into(), packing })
+        Ok(Image { path: path.into(), compression: packing })
     }
 
     /// Returns the size in bytes, or `None` if the image is compressed or its metadata is
     /// unreadable.
     pub fn bytes(&self) -> Option<u64> {
         let bytes = self.path.metadata().ok()?.len();
-        (self.packing == Compression::None).then_some(bytes)
+        (self.compression == Compression::None).then_some(bytes)
     }
 
     /// Returns the sector with the partition table.
@@ -100,7 +100,7 @@ impl Image {
     /// Returns the error context for a failed read.
     pub fn read_error_context(&self) -> String {
         let shown = self.path.display();
-        match self.packing {
+        match self.compression {
             Compression::None => format!("failed to read {shown}"),
             _ => format!("failed to decompress {shown}, which is corrupt or truncated"),
         }
@@ -110,7 +110,7 @@ impl Image {
     /// The image cannot be opened.
     pub fn reader(&self) -> Result<Box<dyn Read>, DiskError> {
         let file = File::open(&self.path).with_context(failed_to("open", &self.path))?;
-        Ok(match self.packing {
+        Ok(match self.compression {
             Compression::None => Box::new(file),
             Compression::Xz => Box::new(lzma_rust2::XzReader::new(io::BufReader::new(file), true)),
             Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(file)),
@@ -125,7 +125,7 @@ pub struct Target {
     device: bool,
     /// Whether `open` created the file. If so, the file is removed on drop unless writing has
     /// begun.
-    made: bool,
+    created: bool,
     /// The lock on a regular file. Block devices use `O_EXCL` instead.
     _lock: Option<Flock<File>>,
 }
@@ -182,7 +182,7 @@ impl Target {
             _ => DiskError::Io { doing: failed_to("open", path)(), cause },
         })?;
         let lock = if device { None } else { Some(lock(&file, path)?) };
-        Ok(Target { file, path: path.into(), device, made, _lock: lock })
+        Ok(Target { file, path: path.into(), device, created: made, _lock: lock })
     }
 
     /// Opens an existing image or card that is not in use.
@@ -195,7 +195,7 @@ impl Target {
     }
 
     /// Returns the bootstrap file on this disk.
-    pub fn founding(&self) -> Option<Vec<u8>> {
+    pub fn bootstrap_file(&self) -> Option<Vec<u8>> {
         let shown = self.path.display().to_string();
         read(&self.file, &shown, layout::CONFIG_PARTITION, layout::FOUNDING_FILE).ok()
     }
@@ -244,7 +244,7 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        if self.made {
+        if self.created {
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -262,7 +262,7 @@ pub struct PendingFlash<'t> {
 pub struct CheckedImage<'i> {
     image: &'i Image,
     /// Size of the card, in bytes.
-    room: Option<u64>,
+    capacity: Option<u64>,
 }
 
 /// Runs all checks that are possible before the write erases the card.
@@ -291,7 +291,7 @@ pub fn check<'i>(
             return Err(DiskError::Refused(text));
         }
     }
-    Ok(CheckedImage { image, room })
+    Ok(CheckedImage { image, capacity: room })
 }
 
 /// Writes the image except its first sector, verifies it and applies the settings. An interrupted
@@ -305,11 +305,11 @@ pub fn write<'t>(
     changes: &Changes,
     hidden: bool,
 ) -> Result<PendingFlash<'t>, DiskError> {
-    let CheckedImage { image, room } = *ready;
+    let CheckedImage { image, capacity: room } = *ready;
     let shown = target.path.display().to_string();
     let bar = |bytes, what| if hidden { Progress::hidden() } else { Progress::bytes(bytes, what) };
     let total = image.bytes().unwrap_or(0);
-    target.made = false;
+    target.created = false;
     let (first, flashed) = copy(image, target, room, &bar(total, "writing"))?;
     target.drop_cache()?;
     verify(target, &first, &flashed, &bar(flashed.bytes, "verifying"))?;

@@ -54,7 +54,7 @@ fn not_installed(programs: &[&str]) -> DiskError {
     };
     let packages: BTreeSet<_> = programs.iter().map(package).collect();
     let packages = packages.into_iter().collect::<Vec<_>>().join(" ");
-    DiskError::NoTool { programs: programs.join(", "), packages }
+    DiskError::MissingTools { programs: programs.join(", "), packages }
 }
 
 /// Runs a command to completion and returns its stdout.

@@ -35,7 +35,7 @@ const NOT_CHOSEN: [&str; 2] = ["-minimal", "-upstream"];
 const LINKS_MAX: usize = 8;
 
 enum File {
-    Here(PathBuf),
+    Regular(PathBuf),
     /// The link target, as a path relative to `/lib/firmware`.
     Link(String),
 }
@@ -73,7 +73,7 @@ pub fn add(
     for (name, file) in files.iter().filter(|(name, _)| find(&files, name).is_some()) {
         let path = format!("usr/lib/firmware/{name}");
         match file {
-            File::Here(source) => tree.file(&path, 0o644, Content::File(source.clone())),
+            File::Regular(source) => tree.file(&path, 0o644, Content::File(source.clone())),
             File::Link(target) => tree.link(&path, &format!("/usr/lib/firmware/{target}")),
         }
     }
@@ -98,7 +98,7 @@ fn read(place: &Path, files: &mut Files) {
                 // Skip links into /etc/alternatives, which a system uses to select a variant.
                 Ok(target) if target.is_absolute() => continue,
                 Ok(target) => File::Link(resolve_relative(directory, &target.to_string_lossy())),
-                Err(_) => File::Here(entry.path()),
+                Err(_) => File::Regular(entry.path()),
             };
             files.insert(resolve_relative(directory, &chosen(&name)), file);
         }
@@ -136,7 +136,7 @@ fn find<'a>(files: &'a Files, name: &str) -> Option<&'a Path> {
     let mut name = name.to_string();
     for _ in 0..LINKS_MAX {
         match files.get(&name) {
-            Some(File::Here(path)) => return Some(path),
+            Some(File::Regular(path)) => return Some(path),
             Some(File::Link(target)) => name.clone_from(target),
             None => return None,
         }

@@ -101,7 +101,7 @@ pub fn prepare(settings: &Settings, shown: bool) -> ServiceSpec {
     if config.role != Role::Agent && provide_bootstrap_file(settings) {
         command.extend(["--founding".to_string(), FOUNDING_COPY.to_string()]);
     }
-    ServiceSpec { name: NAME.into(), command, logged: true, shown, once: false }
+    ServiceSpec { name: NAME.into(), command, logged: true, log_to_console: shown, once: false }
 }
 
 /// Copies the bootstrap file for bramble. A file on the card is offered until bramble has used it.
@@ -139,7 +139,7 @@ pub fn preload(agent: Option<&str>) -> Option<(PathBuf, ServiceSpec)> {
         name: format!("{LOAD}{name}"),
         command,
         logged: true,
-        shown: false,
+        log_to_console: false,
         once: true,
     };
     Some((path, spec))

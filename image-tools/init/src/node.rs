@@ -92,7 +92,7 @@ struct Node {
     reporter: StatusReporter,
     cluster_poll: ClusterPoll,
     /// Whether bramble may run, which requires a data partition and no invalid token.
-    runs: bool,
+    bramble_enabled: bool,
     /// The slot that this node must confirm without help from an update client.
     self_confirm_slot: Option<Slot>,
     /// The archive that is being loaded.
@@ -104,7 +104,7 @@ struct Node {
     events: Option<Events>,
     requests: Receiver<PendingRequest>,
     wake: io::PipeReader,
-    down: Option<ShutdownMode>,
+    pending_shutdown: Option<ShutdownMode>,
 }
 
 impl Node {
@@ -116,15 +116,15 @@ impl Node {
             self.poll_bramble();
             self.network.renew(&self.services);
             self.reporter.report(&self.status());
-            if self.slots.trial_expired() && self.down.is_none() {
+            if self.slots.trial_expired() && self.pending_shutdown.is_none() {
                 log("trial slot was not confirmed in time, rolling back");
-                self.down = Some(ShutdownMode::Reboot);
+                self.pending_shutdown = Some(ShutdownMode::Reboot);
             }
-            if let Some(how) = self.down {
+            if let Some(how) = self.pending_shutdown {
                 power::shut_down(how, self.services.pid(bramble::NAME), &mut self.watchdog);
             }
             let now = Instant::now();
-            let ask = self.runs.then_some(self.cluster_poll.next_poll);
+            let ask = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
             let next = next_start.into_iter().chain(ask).chain([now + LOOP_INTERVAL]).min();
             let pause = next.unwrap_or(now).saturating_duration_since(now);
             if let Err(error) = self.wait(pause) {
@@ -168,7 +168,7 @@ impl Node {
     fn take_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
             if let Ok(signal) = Signal::try_from(signal.ssi_signo as i32) {
-                self.down = shutdown_for_signal(signal).or(self.down);
+                self.pending_shutdown = shutdown_for_signal(signal).or(self.pending_shutdown);
             }
         }
         loop {
@@ -180,7 +180,7 @@ impl Node {
             };
             if let Some(name) = self.services.on_exit(pid, &how) {
                 self.on_one_shot_exit(&name, good);
-            } else if self.services.pid(bramble::NAME).is_none() && self.runs {
+            } else if self.services.pid(bramble::NAME).is_none() && self.bramble_enabled {
                 self.cluster_poll.cluster = None;
                 self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
             }
@@ -204,7 +204,7 @@ impl Node {
     }
 
     fn poll_bramble(&mut self) {
-        if !self.runs || Instant::now() < self.cluster_poll.next_poll {
+        if !self.bramble_enabled || Instant::now() < self.cluster_poll.next_poll {
             return;
         }
         self.cluster_poll.cluster = status::query(self.config.has_open_api()).ok();
@@ -307,9 +307,10 @@ impl Node {
             .services
             .recent_failures(bramble::NAME)
             .filter(|(ends, _)| *ends >= CRASH_LOOP_EXITS);
-        let starts = self.runs && self.cluster_poll.cluster.is_none() && trouble.is_none();
+        let starts =
+            self.bramble_enabled && self.cluster_poll.cluster.is_none() && trouble.is_none();
         let state = match (&self.cluster_poll.cluster, trouble) {
-            _ if !self.runs => "bramble is not running".to_string(),
+            _ if !self.bramble_enabled => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),
             (None, Some((_, lines))) => {

@@ -33,7 +33,7 @@ pub struct ServiceSpec {
     /// Write the output to a log file and print warnings to the console.
     pub logged: bool,
     /// Print all output to the console.
-    pub shown: bool,
+    pub log_to_console: bool,
     /// Do not restart the service when it exits.
     pub once: bool,
 }
@@ -41,7 +41,13 @@ pub struct ServiceSpec {
 impl ServiceSpec {
     /// Defines a service whose output is discarded.
     pub fn background(name: &str, command: Vec<String>) -> ServiceSpec {
-        ServiceSpec { name: name.into(), command, logged: false, shown: false, once: false }
+        ServiceSpec {
+            name: name.into(),
+            command,
+            logged: false,
+            log_to_console: false,
+            once: false,
+        }
     }
 }
 
@@ -59,7 +65,7 @@ struct Service {
     spec: ServiceSpec,
     pid: Option<Pid>,
     started: Instant,
-    pause: Duration,
+    restart_delay: Duration,
     next: Instant,
     /// Exits since the service was last healthy.
     exits: u32,
@@ -74,8 +80,15 @@ impl Services {
     pub fn add(&mut self, spec: ServiceSpec) {
         let now = Instant::now();
         let (pause, said) = (RESTART_DELAY_MIN, SharedOutput::default());
-        let service =
-            Service { spec, pid: None, started: now, pause, next: now, exits: 0, output: said };
+        let service = Service {
+            spec,
+            pid: None,
+            started: now,
+            restart_delay: pause,
+            next: now,
+            exits: 0,
+            output: said,
+        };
         self.0.push(service);
     }
 
@@ -131,16 +144,16 @@ impl Services {
         service.pid = None;
         let now = Instant::now();
         if now - service.started > HEALTHY {
-            (service.pause, service.exits) = (RESTART_DELAY_MIN, 0);
+            (service.restart_delay, service.exits) = (RESTART_DELAY_MIN, 0);
         }
         service.exits += 1;
-        service.next = now + service.pause;
+        service.next = now + service.restart_delay;
         log(&format!(
             "{} exited ({how}), restarting in {:.1} s",
             service.spec.name,
-            service.pause.as_secs_f32()
+            service.restart_delay.as_secs_f32()
         ));
-        service.pause = (service.pause * 2).min(RESTART_DELAY_MAX);
+        service.restart_delay = (service.restart_delay * 2).min(RESTART_DELAY_MAX);
         None
     }
 }
@@ -183,7 +196,7 @@ fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
     // `command` holds write ends of the pipe, so the reader would never see EOF.
     drop(command);
     let log = Log::open(&spec.name)?;
-    let (said, shown) = (Arc::clone(said), spec.shown);
+    let (said, shown) = (Arc::clone(said), spec.log_to_console);
     std::thread::Builder::new()
         .stack_size(64 << 10)
         .spawn(move || follow(reader, log, &said, shown))?;
@@ -298,7 +311,7 @@ mod tests {
         services.0[0].started = Instant::now() - HEALTHY * 2;
         services.0[0].pid = Some(Pid::from_raw(i32::MAX));
         services.on_exit(Pid::from_raw(i32::MAX), "exit 1");
-        assert_eq!((services.0[0].exits, services.0[0].pause), (1, RESTART_DELAY_MIN * 2));
+        assert_eq!((services.0[0].exits, services.0[0].restart_delay), (1, RESTART_DELAY_MIN * 2));
         services.remove("one");
         assert!(services.recent_failures("one").is_none());
         let once = ServiceSpec::background("once", vec!["/bin/true".into()]);

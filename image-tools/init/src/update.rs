@@ -56,7 +56,7 @@ pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageErr
         return Err(StageError::Board { theirs: header.board, ours: board.into() });
     }
     let held = match digest(content(&mut file).map_err(named)?, header.unpacked) {
-        Err(error) if cannot_be_unpacked(&error) => return Err(StageError::Damaged),
+        Err(error) if is_decompression_error(&error) => return Err(StageError::Damaged),
         held => held.map_err(named)?,
     };
     if held != header.sha256 {
@@ -84,14 +84,14 @@ pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageErr
 
 /// Returns the digest of the data on the medium, bypassing the cache.
 fn read_back(slot: &mut File, length: u64) -> io::Result<String> {
-    sys::drop_cache(slot).or_else(only_for_files)?;
+    sys::drop_cache(slot).or_else(ignore_enotty)?;
     slot.rewind()?;
     digest(slot, length)
 }
 
 /// Ignores `ENOTTY`, which the regular files in tests return because only block devices support
 /// dropping the cache.
-fn only_for_files(error: io::Error) -> io::Result<()> {
+fn ignore_enotty(error: io::Error) -> io::Result<()> {
     if error.raw_os_error() == Some(libc::ENOTTY) { Ok(()) } else { Err(error) }
 }
 
@@ -101,7 +101,7 @@ fn content(file: &mut File) -> io::Result<impl Read> {
     Ok(DeflateDecoder::new(file))
 }
 
-fn cannot_be_unpacked(error: &io::Error) -> bool {
+fn is_decompression_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::UnexpectedEof)
 }
 
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_file_ends_the_copy() {
+    fn truncated_file_aborts_the_copy() {
         let lab = Lab::new();
         let path = lab.dir.path().join("short");
         fs::write(&path, [1; 10_000]).unwrap();

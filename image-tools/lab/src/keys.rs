@@ -88,7 +88,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn keys_are_made_once_and_whole() {
+    fn keys_are_created_once_and_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let (keys, program) = (dir.path().join("keys"), dir.path().join("bramble"));
         let said = Keys::load_or_create(&keys, Some(&program), false).err().unwrap().to_string();

@@ -128,7 +128,7 @@ impl LabDir {
             }
             return Ok((place, false));
         }
-        private(directory)?;
+        create_private_dir(directory)?;
         let mut entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
         if entries.next().is_some() {
             return Err(LabError::refused(format!(
@@ -155,7 +155,7 @@ impl LabDir {
     /// The directory cannot be created.
     pub fn images(&self) -> Result<PathBuf, LabError> {
         let path = self.top.join(IMAGES);
-        private(&path)?;
+        create_private_dir(&path)?;
         Ok(path)
     }
 
@@ -169,7 +169,7 @@ impl LabDir {
     /// The directory cannot be created.
     pub fn probe_files(&self) -> Result<MachineFiles, LabError> {
         let files = MachineFiles::within(&self.top.join(TRIAL));
-        private(&files.top)?;
+        create_private_dir(&files.top)?;
         Ok(files)
     }
 
@@ -187,10 +187,10 @@ impl LabDir {
     ///
     /// # Errors
     /// The directory or file cannot be written.
-    pub fn describe(&self, machine: &Machine) -> Result<MachineFiles, LabError> {
-        private(&self.top.join(MACHINES))?;
+    pub fn save_machine(&self, machine: &Machine) -> Result<MachineFiles, LabError> {
+        create_private_dir(&self.top.join(MACHINES))?;
         let files = self.files(&machine.name);
-        private(&files.top)?;
+        create_private_dir(&files.top)?;
         write_json(&files.description, machine)?;
         Ok(files)
     }
@@ -273,7 +273,7 @@ impl LabDir {
 }
 
 /// Creates a directory that only its owner can read, because it contains keys.
-fn private(path: &Path) -> Result<(), LabError> {
+fn create_private_dir(path: &Path) -> Result<(), LabError> {
     Ok(DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lab_is_made_found_and_removed_and_nothing_else_is() {
+    fn lab_lifecycle_leaves_other_files_untouched() {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path().join("some/lab");
         assert!(LabDir::open(&top).unwrap().is_none());
@@ -316,7 +316,7 @@ mod tests {
         let (place, new) = LabDir::open_or_make(&top, &of).unwrap();
         assert!(new && top.metadata().unwrap().mode() & 0o777 == 0o700);
         assert_eq!(place.description.host, Ipv4Addr::new(10, 1, 2, 2));
-        let files = place.describe(&of[1]).unwrap();
+        let files = place.save_machine(&of[1]).unwrap();
         assert!(files.exist() && !place.files("m1").exist());
         fs::create_dir(place.files("half").top).unwrap();
         let made = place.machines().unwrap();

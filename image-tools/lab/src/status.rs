@@ -163,8 +163,8 @@ mod tests {
         let rows = collect(&top, &all, &[]).unwrap();
         assert!(rows.iter().all(|row| row.state == State::NotCreated) && rows.len() == 3);
         let (place, _) = LabDir::open_or_make(&top, &all).unwrap();
-        fs::write(place.describe(&all[0]).unwrap().disk, "").unwrap();
-        place.describe(&all[1]).unwrap();
+        fs::write(place.save_machine(&all[0]).unwrap().disk, "").unwrap();
+        place.save_machine(&all[1]).unwrap();
         // A machine that is no longer in the file is still shown.
         let rows = collect(&top, &all[1..], &[]).unwrap();
         let states: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.state)).collect();

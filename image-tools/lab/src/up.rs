@@ -181,7 +181,7 @@ fn start_one(
     base: Option<&Path>,
     (network, accel): (&Network, Accel),
 ) -> Result<(), LabError> {
-    let files = place.describe(machine)?;
+    let files = place.save_machine(machine)?;
     settings::write(machine, keys, &files.settings)?;
     if let (Some(base), false) = (base, files.disk.exists()) {
         disks::make(base, &files)?;

@@ -40,7 +40,7 @@ pub enum ArchiveError {
         "not an image archive: it has neither a manifest.json (docker save) nor an \
          oci-layout and index.json (OCI layout)"
     )]
-    NotImages,
+    NotAnImageArchive,
     #[error("archive is missing {path} ({what})")]
     Missing { what: String, path: String },
     #[error("{path} is {bytes} bytes; the limit is {DOCUMENT_BYTES_MAX}")]
@@ -65,7 +65,7 @@ pub enum ArchiveError {
     )]
     Unnamed,
     #[error("archive contains {0} unnamed images; a name can only be applied to a single image")]
-    OneName(usize),
+    AmbiguousName(usize),
     #[error("archive contains no images")]
     Empty,
     #[error(transparent)]
@@ -112,7 +112,7 @@ pub fn load_archive(
         (true, true) => find_in_both_formats(&archive, &host)?,
         (true, false) => docker_save::find(&archive)?,
         (false, true) => layout::find(&archive, &host, naming.file.as_deref())?,
-        (false, false) => return Err(ArchiveError::NotImages),
+        (false, false) => return Err(ArchiveError::NotAnImageArchive),
     };
     if found.is_empty() {
         return Err(ArchiveError::Empty);
@@ -161,7 +161,7 @@ fn apply_naming(
         let only = found.len() == 1;
         match found.iter_mut().find(|image| image.names.is_empty() || only) {
             Some(image) if unnamed <= 1 => image.names.push(name.clone()),
-            _ => return Err(ArchiveError::OneName(unnamed)),
+            _ => return Err(ArchiveError::AmbiguousName(unnamed)),
         }
         return Ok(found);
     }
@@ -189,7 +189,7 @@ pub fn check_archive(reader: impl Read + Send + 'static) -> Result<(), ArchiveEr
             lists |= list.is_ok_and(|list| lists_images(&list));
         }
     }
-    if lists { Ok(()) } else { Err(ArchiveError::NotImages) }
+    if lists { Ok(()) } else { Err(ArchiveError::NotAnImageArchive) }
 }
 
 /// Whether a `manifest.json` or `index.json` lists at least one image.
@@ -381,7 +381,7 @@ impl Archive {
         self.session.claim(&Object::Layer(diff_id.clone()));
         let lock = self.session.store().layer_lock(diff_id);
         let _held = lock.blocking_lock();
-        if let Some(bytes) = self.session.present_layer(diff_id) {
+        if let Some(bytes) = self.session.existing_layer_size(diff_id) {
             progress(format!("{step} already exists"));
             return Ok(bytes);
         }

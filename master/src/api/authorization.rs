@@ -3,7 +3,7 @@
 //! Each endpoint declares the permission that it requires. Reads are filtered to the user's groups.
 //! Writes are authorized by their command, which identifies every app that it affects.
 
-use super::call::Call;
+use super::call::RequestContext;
 use super::endpoint::{Requirement, RouteMatch};
 use super::error::ApiError;
 use super::login::{self, Login};
@@ -41,14 +41,16 @@ enum Decision {
 pub(super) fn check(
     right: Requirement,
     target: &RouteMatch,
-    call: &Call,
-) -> Result<Option<Call>, ApiError> {
-    let Some(login) = call.who.user() else { return right.check(call).map(|()| None) };
-    match decide(right, target, &login.rights) {
+    call: &RequestContext,
+) -> Result<Option<RequestContext>, ApiError> {
+    let Some(login) = call.principal.user() else { return right.check(call).map(|()| None) };
+    match decide(right, target, &login.permissions) {
         Decision::Allowed | Decision::ByCommand => Ok(None),
         Decision::Filtered => {
-            let seen =
-                call.api().store.read(|state| state.filtered_for_user(&login.name, &login.rights));
+            let seen = call
+                .api()
+                .store
+                .read(|state| state.filtered_for_user(&login.name, &login.permissions));
             Ok(Some(call.with_state(seen)))
         }
         Decision::NeedsToken if login::has_token_of(call, &login.name) => Ok(None),
@@ -85,12 +87,12 @@ fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Deci
         }
         Requirement::Operate => need(Role::Operate, target_path(target)),
         Requirement::Admin | Requirement::Trusted => need(Role::Admin, CLUSTER_SCOPE.into()),
-        Requirement::Proven => match need(Role::Admin, CLUSTER_SCOPE.into()) {
+        Requirement::VerifiedAdmin => match need(Role::Admin, CLUSTER_SCOPE.into()) {
             Decision::Allowed => Decision::NeedsToken,
             verdict => verdict,
         },
         // A user's password does not prove that the request is local.
-        Requirement::Machine => Decision::LocalOnly,
+        Requirement::LocalOnly => Decision::LocalOnly,
         Requirement::Root => Decision::RootOnly,
     }
 }
@@ -99,8 +101,8 @@ fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Deci
 ///
 /// # Errors
 /// The user lacks the permission for an affected resource.
-pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
-    let Some(login) = call.who.user() else { return Ok(()) };
+pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), ApiError> {
+    let Some(login) = call.principal.user() else { return Ok(()) };
     if let Command::ChangeUser { name, change } = command {
         let own = match change {
             UserChange::PutToken { .. } | UserChange::RemoveToken { .. } => true,
@@ -112,7 +114,7 @@ pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
             false => require_role(login, Role::Admin, CLUSTER_SCOPE),
         };
     }
-    if role_at(&login.rights, CLUSTER_SCOPE) >= Some(Role::Admin) {
+    if role_at(&login.permissions, CLUSTER_SCOPE) >= Some(Role::Admin) {
         return Ok(());
     }
     let touched = call.api().store.read(|state| affected_paths(state, command));
@@ -123,8 +125,8 @@ pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// The user lacks the permission.
-pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
-    call.who.user().map_or(Ok(()), |login| permit_path(login, name))
+pub(super) fn permit_secret(call: &RequestContext, name: &str) -> Result<(), ApiError> {
+    call.principal.user().map_or(Ok(()), |login| permit_path(login, name))
 }
 
 /// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
@@ -140,8 +142,8 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// The user lacks the permission.
-pub(super) fn permit_task(call: &Call, task: &TaskId) -> Result<(), ApiError> {
-    let Some(login) = call.who.user() else { return Ok(()) };
+pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), ApiError> {
+    let Some(login) = call.principal.user() else { return Ok(()) };
     require_role(login, Role::Operate, &app_of(task.as_str()))
 }
 
@@ -152,7 +154,7 @@ fn app_of(task: &str) -> String {
 }
 
 fn require_role(login: &Login, grade: Role, path: &str) -> Result<(), ApiError> {
-    match role_at(&login.rights, path) >= Some(grade) {
+    match role_at(&login.permissions, path) >= Some(grade) {
         true => Ok(()),
         false => Err(permission_denied(login, grade, path)),
     }

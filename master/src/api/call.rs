@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     /// Every setting of the node, for `/config`.
     pub(crate) settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks.
-    pub(crate) measured: MeasureSource,
+    pub(crate) usage_source: MeasureSource,
     /// Rendered web UI views, shared between browsers.
     pub(crate) view_cache: ViewCache,
     /// The node's name.
@@ -104,15 +104,15 @@ pub(crate) struct Hangup(pub(crate) CancellationToken);
 
 /// The context of one request: its head, client and shared state.
 #[derive(Clone)]
-pub(crate) struct Call {
+pub(crate) struct RequestContext {
     pub(crate) shared: Arc<Shared>,
     /// Replaces the shared `Api` for this request, for example with a filtered state.
     pub(super) api_override: Option<Api>,
     /// The original client, even if another node forwarded the request.
     pub(crate) peer: Peer,
-    pub(crate) who: Principal,
+    pub(crate) principal: Principal,
     /// The node that must serve the request, if another node forwarded it.
-    pub(crate) aim: Option<ForwardTarget>,
+    pub(crate) forward_target: Option<ForwardTarget>,
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
     /// Path and query, exactly as the client sent them.
@@ -125,7 +125,7 @@ pub(crate) struct Call {
     pub(crate) access: Access,
 }
 
-impl Call {
+impl RequestContext {
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
         if let Some(name) = &self.shared.default_network_name {
@@ -139,9 +139,12 @@ impl Call {
     }
 
     /// Returns a copy of this request that is served from `state`.
-    pub(crate) fn with_state(&self, state: State) -> Call {
+    pub(crate) fn with_state(&self, state: State) -> RequestContext {
         let store = Arc::new(Store::new(state));
-        Call { api_override: Some(Api { store, ..self.shared.api.clone() }), ..self.clone() }
+        RequestContext {
+            api_override: Some(Api { store, ..self.shared.api.clone() }),
+            ..self.clone()
+        }
     }
 
     /// Returns the `host:port` that the client used to reach this node.

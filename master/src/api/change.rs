@@ -1,7 +1,7 @@
 //! Commits a handler's changes to the Raft log and reports the resulting deployment to the client.
 
 use super::Api;
-use super::call::Call;
+use super::call::RequestContext;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIMEOUT;
 use super::transport::reply::{self, DEPLOYMENT_HEADER, Reply};
@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 /// A deployment that a request started.
 #[derive(Clone, Debug)]
-pub(crate) struct Started {
+pub(crate) struct StartedDeployment {
     pub(crate) id: DeploymentId,
     pub(crate) version: Time,
 }
@@ -29,12 +29,12 @@ pub(crate) struct Started {
 ///
 /// # Errors
 /// The command was rejected, or 503 if it was not committed in time.
-pub(crate) async fn commit(call: &Call, command: Command) -> Result<Committed, ApiError> {
+pub(crate) async fn commit(call: &RequestContext, command: Command) -> Result<Committed, ApiError> {
     commit_for(call, command, false).await
 }
 
 async fn commit_for(
-    call: &Call,
+    call: &RequestContext,
     command: Command,
     of_one_app: bool,
 ) -> Result<Committed, ApiError> {
@@ -43,7 +43,7 @@ async fn commit_for(
     let requester = Requester {
         client_ip: call.client_ip(),
         uri: call.path.clone(),
-        user: call.who.user().map(|login| login.name.clone()),
+        user: call.principal.user().map(|login| login.name.clone()),
         of_one_app,
     };
     Ok(with_propose_timeout(call.api().propose.propose_for(command, Some(requester))).await??)
@@ -61,25 +61,29 @@ pub(crate) async fn with_propose_timeout<T>(
 }
 
 /// Changes several apps in a single deployment.
-pub(crate) async fn apps(
-    call: &Call,
+pub(crate) async fn change_apps(
+    call: &RequestContext,
     changes: Vec<AppChange>,
     force: bool,
-) -> Result<Started, ApiError> {
+) -> Result<StartedDeployment, ApiError> {
     start(call, changes, force, false).await
 }
 
 /// Changes a single app or pod. Events report the request as targeting only that app or pod.
-pub(crate) async fn one(call: &Call, change: AppChange, force: bool) -> Result<Started, ApiError> {
+pub(crate) async fn change_app(
+    call: &RequestContext,
+    change: AppChange,
+    force: bool,
+) -> Result<StartedDeployment, ApiError> {
     start(call, vec![change], force, true).await
 }
 
 async fn start(
-    call: &Call,
+    call: &RequestContext,
     changes: Vec<AppChange>,
     force: bool,
     of_one_app: bool,
-) -> Result<Started, ApiError> {
+) -> Result<StartedDeployment, ApiError> {
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());
     let touched: Vec<AppId> = changes.iter().map(|change| change.app_id().clone()).collect();
     let command = Command::ChangeApps { deployment_id: deployment_id.clone(), changes, force };
@@ -93,7 +97,7 @@ async fn start(
 /// Marks apps that were scaled to zero automatically as stopped: a user who scales an app to zero
 /// does not want the next request to wake it.
 pub(crate) async fn stay_stopped(
-    call: &Call,
+    call: &RequestContext,
     apps: impl IntoIterator<Item = AppId>,
 ) -> Result<(), ApiError> {
     for app_id in apps {
@@ -106,7 +110,10 @@ pub(crate) async fn stay_stopped(
 
 /// Deletes the data of removed apps if the request has `wipe`. Otherwise the data is retained for a
 /// while.
-pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Result<(), ApiError> {
+pub(crate) async fn wipe(
+    call: &RequestContext,
+    removed: impl Fn(&AppId) -> bool,
+) -> Result<(), ApiError> {
     if !call.query.flag("wipe", false) {
         return Ok(());
     }
@@ -123,10 +130,10 @@ pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Resul
 
 /// Rolls back a deployment by starting a new one.
 pub(crate) async fn roll_back(
-    call: &Call,
+    call: &RequestContext,
     id: DeploymentId,
     reason: RollbackReason,
-) -> Result<Started, ApiError> {
+) -> Result<StartedDeployment, ApiError> {
     let api = call.api();
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());
     let back = deployment_id.clone();
@@ -142,13 +149,13 @@ pub(crate) async fn roll_back(
     Ok(started(api, back, &committed))
 }
 
-fn started(api: &Api, id: DeploymentId, committed: &Committed) -> Started {
+fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeployment {
     let version = committed.events.iter().find_map(|event| match event {
         Event::DeploymentStarted { id: started, version, .. } if *started == id => Some(*version),
         _ => None,
     });
     let version = version.unwrap_or_else(|| api.store.read(|state| state.now));
-    Started { id, version }
+    StartedDeployment { id, version }
 }
 
 fn publish_failure(api: &Api, touched: &[AppId], error: &ApiError) {
@@ -160,13 +167,13 @@ fn publish_failure(api: &Api, touched: &[AppId], error: &ApiError) {
 }
 
 /// Responds with the started deployment in both the body and a header.
-pub(crate) fn result(status: StatusCode, started: &Started) -> Reply {
+pub(crate) fn result(status: StatusCode, started: &StartedDeployment) -> Reply {
     let body = deployment::result(started.version, &started.id);
     with_header(reply::json(status, &body), started)
 }
 
 /// Adds the deployment id header to a response.
-pub(crate) fn with_header(mut answer: Reply, started: &Started) -> Reply {
+pub(crate) fn with_header(mut answer: Reply, started: &StartedDeployment) -> Reply {
     if let Ok(value) = HeaderValue::from_str(started.id.as_str()) {
         answer.headers_mut().insert(DEPLOYMENT_HEADER, value);
     }

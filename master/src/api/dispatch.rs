@@ -12,10 +12,10 @@ use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
 use super::transport::{accept, compress, cors};
 use super::{Api, ApiConfig, authorization, web_ui};
-use crate::api::call::Call;
 use crate::api::call::Content;
 use crate::api::call::Counts;
 use crate::api::call::Hangup;
+use crate::api::call::RequestContext;
 use crate::api::call::Shared;
 use axum::Router;
 use axum::body::Body;
@@ -43,7 +43,7 @@ pub(crate) fn router(
         allow_origins: config.allow_origins.clone(),
         artifacts: config.artifacts.clone(),
         settings: config.settings.clone(),
-        measured: config.measured.clone(),
+        usage_source: config.measured.clone(),
         view_cache: <_>::default(),
         hostname: config.hostname.clone(),
         default_network_name: config.default_network_name.clone(),
@@ -104,7 +104,8 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     }
     let (method, headers) = (request.method(), request.headers());
     let target = endpoint::find(method, request.uri().path());
-    let is_public = target.as_ref().is_some_and(|one| one.resource.special == PathBehavior::Public);
+    let is_public =
+        target.as_ref().is_some_and(|one| one.resource.behavior == PathBehavior::Public);
     let who = match aim {
         // Handlers of public paths do not depend on the client's identity.
         _ if is_public => {
@@ -141,12 +142,12 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
     let hangup = request.extensions_mut().remove::<Hangup>().unwrap_or_default();
     let (parts, body) = request.into_parts();
-    let call = Call {
+    let call = RequestContext {
         shared: shared.clone(),
         api_override: None,
         peer,
-        who,
-        aim,
+        principal: who,
+        forward_target: aim,
         query: Query::of(&parts.uri),
         path: parts.uri.path().to_string(),
         uri: origin_form(parts.uri),
@@ -168,17 +169,20 @@ fn origin_form(uri: Uri) -> Uri {
 /// Serves a request with this node's own handlers.
 pub(crate) async fn serve_locally(
     target: &RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     content: Content,
 ) -> Result<Reply, ApiError> {
     let answer = match target.endpoint(&call.method) {
         Some(endpoint) => {
             let asked;
-            let call = match call.who {
+            let call = match call.principal {
                 // Only a node without the cluster state serves an unverified request locally, so a
                 // master must verify the credentials.
                 Principal::Unverified => {
-                    asked = Call { who: login::verify_on_master(call).await?, ..call.clone() };
+                    asked = RequestContext {
+                        principal: login::verify_on_master(call).await?,
+                        ..call.clone()
+                    };
                     revocation::watch(&asked);
                     &asked
                 }
@@ -186,7 +190,7 @@ pub(crate) async fn serve_locally(
             };
             let seen = authorization::check(endpoint.requirement, target, call)?;
             let call = seen.as_ref().unwrap_or(call);
-            if endpoint.form == ResponseFormat::Json {
+            if endpoint.format == ResponseFormat::Json {
                 accept::require_json_accepted(&call.headers)?;
             }
             (endpoint.handler)(call, &target.params, content).await

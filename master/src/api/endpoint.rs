@@ -2,7 +2,7 @@
 //! handler. All endpoints are in one table ([`super::endpoints`]).
 
 use super::access::Peer;
-use super::call::{Call, Content};
+use super::call::{Content, RequestContext};
 use super::endpoints::RESOURCES;
 use super::error::ApiError;
 use super::transport::path::{self, PathParams};
@@ -13,7 +13,8 @@ use std::pin::Pin;
 
 pub(crate) type HandlerFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Reply, ApiError>> + Send + 'a>>;
-pub(crate) type Handler = for<'a> fn(&'a Call, &'a PathParams, Content) -> HandlerFuture<'a>;
+pub(crate) type Handler =
+    for<'a> fn(&'a RequestContext, &'a PathParams, Content) -> HandlerFuture<'a>;
 
 /// The node that serves requests for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(crate) enum ServedBy {
     /// sessions. Without a leader, masters serve reads from their local state.
     Leader,
     /// Only the leader; the request fails without one.
-    LeaderAlone,
+    LeaderOnly,
     /// Like `Leader`, but an agent-only node lists its own tasks if no master is reachable.
     Tasks,
     /// Like `Tasks`, for one task: without a master, the task's node queries its own agent.
@@ -51,9 +52,9 @@ pub(crate) enum Requirement {
     Trusted,
     /// Only root on this host, and administrators whose token the serving node has verified itself.
     /// Another node's claim is not enough.
-    Proven,
+    VerifiedAdmin,
     /// Local clients only, even with `--open-api`.
-    Machine,
+    LocalOnly,
     /// Only root on this host. The only accepted proof is the file mode of the local socket, never
     /// another node's claim about its client: otherwise an agent could make that claim and control
     /// the cluster.
@@ -66,7 +67,7 @@ impl Requirement {
     ///
     /// # Errors
     /// The endpoint requires a local connection that the client does not have.
-    pub(super) fn check(self, call: &Call) -> Result<(), ApiError> {
+    pub(super) fn check(self, call: &RequestContext) -> Result<(), ApiError> {
         match self {
             Requirement::View
             | Requirement::ViewAll
@@ -74,15 +75,17 @@ impl Requirement {
             | Requirement::Change
             | Requirement::Operate
             | Requirement::Admin => Ok(()),
-            Requirement::Machine | Requirement::Trusted if call.peer.is_local() => Ok(()),
-            Requirement::Machine | Requirement::Trusted => Err(ApiError::NodeOnly),
-            Requirement::Root | Requirement::Proven
-                if call.peer == Peer::Unix && call.aim.is_none() =>
+            Requirement::LocalOnly | Requirement::Trusted if call.peer.is_local() => Ok(()),
+            Requirement::LocalOnly | Requirement::Trusted => Err(ApiError::NodeOnly),
+            Requirement::Root | Requirement::VerifiedAdmin
+                if call.peer == Peer::Unix && call.forward_target.is_none() =>
             {
                 Ok(())
             }
-            Requirement::Proven if call.peer.is_local() && call.aim.is_none() => Ok(()),
-            Requirement::Root | Requirement::Proven => Err(ApiError::SocketOnly),
+            Requirement::VerifiedAdmin if call.peer.is_local() && call.forward_target.is_none() => {
+                Ok(())
+            }
+            Requirement::Root | Requirement::VerifiedAdmin => Err(ApiError::SocketOnly),
         }
     }
 }
@@ -117,14 +120,14 @@ pub(crate) enum PathBehavior {
 pub(crate) struct Resource {
     pub(crate) path: &'static str,
     pub(crate) served_by: ServedBy,
-    pub(crate) special: PathBehavior,
+    pub(crate) behavior: PathBehavior,
     pub(crate) endpoints: &'static [Endpoint],
 }
 
 /// One method of a path.
 pub(crate) struct Endpoint {
     pub(crate) method: Method,
-    pub(crate) form: ResponseFormat,
+    pub(crate) format: ResponseFormat,
     pub(crate) requirement: Requirement,
     #[cfg(test)]
     pub(crate) summary: &'static str,
@@ -146,7 +149,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
         segments.insert(0, "v1".into());
     }
     let mut fitting = RESOURCES.iter().filter(|resource| {
-        resource.special != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
+        resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
     fitting.find_map(|resource| {
         let at = path::match_pattern(resource.path, &segments)?;
@@ -158,7 +161,7 @@ impl Resource {
     fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
         let named = |endpoint: &&Endpoint| match *method {
             Method::HEAD => {
-                endpoint.method == Method::GET && endpoint.form != ResponseFormat::Stream
+                endpoint.method == Method::GET && endpoint.format != ResponseFormat::Stream
             }
             _ => endpoint.method == *method,
         };

@@ -18,10 +18,10 @@ macro_rules! resources {
         pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
             path: $path,
             served_by: ServedBy::$answers,
-            special: resources!(@special $($special)?),
+            behavior: resources!(@special $($special)?),
             endpoints: &[$(Endpoint {
                 method: Method::$method,
-                form: resources!(@form $($form)?),
+                format: resources!(@form $($form)?),
                 requirement: Requirement::$right,
                 #[cfg(test)]
                 summary: concat!($($summary)?),
@@ -61,7 +61,7 @@ resources! {
     "/ui/part/usage/machines/{agent+}", Leader {
         GET View Any => |call, at, _| web_ui::usage_of_node(call, at.text(0)).await,
     }
-    "/ui/backup", Leader { POST Proven Any => |call, _, content| web_ui::backup(call, content.body).await }
+    "/ui/backup", Leader { POST VerifiedAdmin Any => |call, _, content| web_ui::backup(call, content.body).await }
     "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)).await }
     "/help", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/api-console", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
@@ -164,7 +164,7 @@ resources! {
     }
     "/v2/info", Leader { GET View => |call, _, _| system::info(call) }
     "/v2/schemas/app", Leader { GET View => |_, _, _| Ok(static_pages::app_schema()) }
-    "/v2/leader", LeaderAlone {
+    "/v2/leader", LeaderOnly {
         GET View => |call, _, _| system::leader(call),
         DELETE Admin => |call, _, _| system::step_down(call),
     }
@@ -309,7 +309,7 @@ resources! {
     }
     "/v1/bramble/first-user", Leader {
         /// Get the one-time code for creating the first user
-        POST Machine => |call, _, _| native::first_user_code(call).await,
+        POST LocalOnly => |call, _, _| native::first_user_code(call).await,
     }
     "/v1/bramble/https-authority", Leader {
         /// Get the certificate of the HTTPS CA
@@ -375,7 +375,7 @@ resources! {
         /// Stream the logs of all tasks of an app
         GET View Stream => |call, at, _| native::logs_of_app(call, &at.app()),
     }
-    "/v1/bramble/token", LeaderAlone {
+    "/v1/bramble/token", LeaderOnly {
         /// Get the join token
         GET Trusted => |call, _, _| native::token(call),
     }

@@ -13,7 +13,7 @@ use crate::streams::StreamError;
 use crate::vault::VaultError;
 use bramble_core::command::Rejection;
 use bramble_core::model::{AppId, DeploymentId, GroupId, JobName, Time};
-use bramble_protocol::native::Refusal;
+use bramble_protocol::native::ErrorResponse;
 use bramble_protocol::rest::error::{ErrorBody, FieldError};
 use bramble_protocol::setting::turn_on;
 use bramble_protocol::timestamp;
@@ -308,25 +308,25 @@ impl ApiError {
         let status = self.status();
         let mut answer = match self {
             ApiError::MalformedJson { details } => {
-                reply::json(status, &ErrorBody::broken_json(details))
+                reply::json(status, &ErrorBody::malformed_json(details))
             }
-            ApiError::NoJson { details } => reply::json(status, &ErrorBody::no_json(details)),
+            ApiError::NoJson { details } => reply::json(status, &ErrorBody::not_json(details)),
             ApiError::WrongType { details } => {
                 reply::json(status, &ErrorBody::invalid_json(details.clone()))
             }
             ApiError::NotValid { details } => {
-                reply::json(status, &ErrorBody::not_valid(details.clone()))
+                reply::json(status, &ErrorBody::validation_failed(details.clone()))
             }
             ApiError::Propose(ProposeError::Rejected(Rejection::Locked(ids))) => {
                 reply::json(status, &ErrorBody::locked(ids))
             }
             ApiError::Propose(ProposeError::Rejected(Rejection::DependencyCycle)) => {
                 let cyclic = FieldError::new("/", "Dependency graph has cyclic dependencies.");
-                reply::json(status, &ErrorBody::not_valid(vec![cyclic]))
+                reply::json(status, &ErrorBody::validation_failed(vec![cyclic]))
             }
             ApiError::Ambiguous { candidates, .. } => reply::json(
                 status,
-                &Refusal { message: self.message(), candidates: candidates.clone() },
+                &ErrorResponse { message: self.message(), candidates: candidates.clone() },
             ),
             _ => reply::json(status, &ErrorBody::message(self.message())),
         };

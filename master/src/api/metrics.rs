@@ -1,6 +1,6 @@
 //! This node's metrics, as Dropwizard JSON with Marathon's names and as Prometheus text.
 
-use super::call::Call;
+use super::call::RequestContext;
 use super::transport::accept::TEXT;
 use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
@@ -21,14 +21,14 @@ const TICK_MS: u64 = 10;
 
 /// Serves the metrics as Prometheus text to scrapers and at `/metrics/prometheus`, and as
 /// Dropwizard JSON otherwise.
-pub(crate) async fn metrics(call: &Call, text: bool) -> Reply {
+pub(crate) async fn metrics(call: &RequestContext, text: bool) -> Reply {
     let classic = MarathonMetrics::read(call);
     if !text && !is_scraper(&call.headers) {
         return reply::json(StatusCode::OK, &classic.dropwizard());
     }
     let mut out = PrometheusText(classic.text());
     process_metrics(&mut out, call);
-    node_metrics(&mut out, &(call.shared.measured)().await);
+    node_metrics(&mut out, &(call.shared.usage_source)().await);
     master_metrics(&mut out, call);
     reply::typed(StatusCode::OK, "text/plain; version=0.0.4", out.0)
 }
@@ -79,7 +79,7 @@ fn seconds(ms: u64) -> f64 {
 }
 
 /// Writes the metrics of the bramble process, with the standard `process_*` names.
-fn process_metrics(out: &mut PrometheusText, call: &Call) {
+fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let read =
         |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
     out.head("bramble_build_info", "gauge", "The version of bramble.");
@@ -224,7 +224,7 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
 
 /// Writes the metrics of a master. Only the leader reports cluster-wide metrics, so that they are
 /// counted once.
-fn master_metrics(out: &mut PrometheusText, call: &Call) {
+fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let (api, leads) = (&call.shared.api, call.shared.is_leader());
     if !api.has_state {
         return;
@@ -252,7 +252,7 @@ fn master_metrics(out: &mut PrometheusText, call: &Call) {
         let problems = active_alerts(state, &vitals, now);
         out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
         for kind in AlertKind::KINDS {
-            let count = problems.iter().filter(|one| one.concern.kind() == kind).count();
+            let count = problems.iter().filter(|one| one.kind.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
         out.head(
@@ -261,7 +261,7 @@ fn master_metrics(out: &mut PrometheusText, call: &Call) {
             "1 for each active alert, labeled with its node or app.",
         );
         for one in problems.iter().take(APPS_MAX) {
-            let labels = [("kind", one.concern.kind()), ("subject", one.subject.name())];
+            let labels = [("kind", one.kind.kind()), ("subject", one.subject.name())];
             out.value("bramble_problem", &labels, 1);
         }
     });
@@ -313,7 +313,7 @@ struct MarathonMetrics {
 }
 
 impl MarathonMetrics {
-    fn read(call: &Call) -> MarathonMetrics {
+    fn read(call: &RequestContext) -> MarathonMetrics {
         let shared = &call.shared;
         let mut gauges = call.api().store.read(|state| {
             let in_state = |wanted: fn(TaskState) -> bool| {

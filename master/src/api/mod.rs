@@ -158,7 +158,7 @@ pub struct Api {
     pub roster: Option<Arc<Roster>>,
     pub callers: Arc<Callers>,
     /// Set if the cluster has rejected this node.
-    pub verdict: watch::Receiver<Option<Dismissal>>,
+    pub dismissal: watch::Receiver<Option<Dismissal>>,
 }
 
 impl Api {
@@ -189,7 +189,7 @@ impl Api {
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {
         let own = self.roster.as_ref().map(|roster| &roster.own);
         let removed = self.store.read(|s| own.is_some_and(|own| s.removed.contains_key(own)));
-        (*self.verdict.borrow()).or(removed.then_some(Dismissal::Removed))
+        (*self.dismissal.borrow()).or(removed.then_some(Dismissal::Removed))
     }
 }
 

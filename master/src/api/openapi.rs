@@ -16,17 +16,17 @@ fn permission(endpoint: &Endpoint) -> &'static str {
             "Requires the operate role for the resource's group, or for the whole cluster if it has none."
         }
         Requirement::Admin => "Requires the admin role.",
-        Requirement::Trusted | Requirement::Proven => {
+        Requirement::Trusted | Requirement::VerifiedAdmin => {
             "Requires the admin role or a local client, even with --open-api."
         }
-        Requirement::Machine => "Available only to clients on the node.",
+        Requirement::LocalOnly => "Available only to clients on the node.",
         Requirement::Root => "Available only through the node's Unix socket.",
     }
 }
 
 fn operation(endpoint: &Endpoint) -> (String, Value) {
     let mut success = json!({"description": "Success"});
-    if endpoint.form == ResponseFormat::Json {
+    if endpoint.format == ResponseFormat::Json {
         success["content"] = json!({"application/json": {}});
     }
     let operation = json!({

@@ -18,7 +18,7 @@ pub(super) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     #[cfg(feature = "simulation")]
-    if super::simulated::is_on() {
+    if super::simulated::is_active() {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await
@@ -40,14 +40,14 @@ mod in_place {
 
     impl SnapshotFile {
         pub fn from_std(file: std::fs::File) -> Self {
-            match super::super::simulated::is_on() {
+            match super::super::simulated::is_active() {
                 true => SnapshotFile::InPlace { file, at: 0 },
                 false => SnapshotFile::Real(tokio::fs::File::from_std(file)),
             }
         }
 
         pub async fn open(path: impl AsRef<Path>) -> io::Result<Self> {
-            match super::super::simulated::is_on() {
+            match super::super::simulated::is_active() {
                 true => std::fs::File::open(path).map(Self::from_std),
                 false => tokio::fs::File::open(path).await.map(SnapshotFile::Real),
             }

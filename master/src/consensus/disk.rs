@@ -136,7 +136,7 @@ enum DiskBackend {
 }
 
 pub(super) struct Disk {
-    medium: DiskBackend,
+    backend: DiskBackend,
     waiting: Mutex<SyncQueue>,
     failed: OnceLock<Arc<DiskError>>,
     /// The watermark of all writes, including those that are not synced yet.
@@ -154,7 +154,7 @@ impl Disk {
     pub fn open(dir: &Path, reserve: Option<Reserve>) -> Result<Self, DiskError> {
         #[cfg(feature = "simulation")]
         if let Some(platter) = super::simulated::fake_disk(dir) {
-            return Ok(Self::on(DiskBackend::Memory(platter)));
+            return Ok(Self::with_backend(DiskBackend::Memory(platter)));
         }
         let settings = sled::Config::new()
             .path(dir)
@@ -176,12 +176,12 @@ impl Disk {
             opened(path)?.sync_all().map_err(DiskError::Sync)?;
         }
         file.sync_data().map_err(DiskError::Sync)?;
-        Ok(Self::on(DiskBackend::Sled { db, file, reserve }))
+        Ok(Self::with_backend(DiskBackend::Sled { db, file, reserve }))
     }
 
-    fn on(medium: DiskBackend) -> Self {
+    fn with_backend(medium: DiskBackend) -> Self {
         Self {
-            medium,
+            backend: medium,
             waiting: Mutex::default(),
             failed: OnceLock::new(),
             watermark: Mutex::default(),
@@ -223,7 +223,7 @@ impl Disk {
     }
 
     fn sync_watermark(&self, file: &WatermarkFile) -> io::Result<()> {
-        match &self.medium {
+        match &self.backend {
             DiskBackend::Sled { .. } => file.sync(),
             #[cfg(feature = "simulation")]
             DiskBackend::Memory(_) => Ok(()),
@@ -236,7 +236,7 @@ impl Disk {
         if let Some(bytes) = changes.too_large {
             return Err(DiskError::ValueTooLarge { bytes });
         }
-        match &self.medium {
+        match &self.backend {
             DiskBackend::Sled { db, .. } => db.apply_batch(changes.into_batch()).map_err(|e| {
                 let error = Arc::new(DiskError::Write(e));
                 DiskError::FailedEarlier(self.failed.get_or_init(|| error).clone())
@@ -252,7 +252,7 @@ impl Disk {
     /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         self.check()?;
-        match &self.medium {
+        match &self.backend {
             DiskBackend::Sled { db, .. } => {
                 Ok(db.get(key).map_err(DiskError::Read)?.map(|v| v.to_vec()))
             }
@@ -267,7 +267,7 @@ impl Disk {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Vec<u8>, Vec<u8>), DiskError>> + use<> {
-        match &self.medium {
+        match &self.backend {
             DiskBackend::Sled { db, .. } => {
                 let pairs = db
                     .range(from..to)
@@ -289,7 +289,7 @@ impl Disk {
         done: impl FnOnce(Result<(), Arc<DiskError>>) + Send + 'static,
     ) {
         #[cfg(feature = "simulation")]
-        if let DiskBackend::Memory(platter) = &self.medium {
+        if let DiskBackend::Memory(platter) = &self.backend {
             let (disk, watermark) = (self.clone(), self.watermark());
             let synced = move || done(disk.record(watermark).map_err(Arc::new));
             return platter.sync_then(Box::new(synced));
@@ -346,7 +346,7 @@ impl Disk {
                 return Err(DiskError::Sync(io::Error::from(io::ErrorKind::StorageFull)));
             }
         }
-        match &self.medium {
+        match &self.backend {
             DiskBackend::Sled { db, file, reserve } => {
                 // Read the watermark before the flush, so that it only covers writes that the flush
                 // includes.
@@ -373,7 +373,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         if self.failed.get().is_some() {
             // Leak the database, because dropping it would fsync again and panic on failure.
-            match &self.medium {
+            match &self.backend {
                 DiskBackend::Sled { db, .. } => std::mem::forget(db.clone()),
                 #[cfg(feature = "simulation")]
                 DiskBackend::Memory(_) => {}

@@ -37,7 +37,7 @@ pub(super) struct EngineParts {
     pub disk: Arc<Disk>,
     pub snapshots: Arc<Snapshots>,
     pub store: Arc<Store>,
-    pub machine: StateMachine,
+    pub state_machine: StateMachine,
     pub peers: Arc<WatchedLink>,
     pub election_state: Arc<ElectionState>,
     pub leadership: watch::Sender<Leadership>,
@@ -49,7 +49,7 @@ pub(super) struct Engine {
     pub raft: Raft,
     pub proposer: Arc<Proposer>,
     pub profile: Profile,
-    pub elector: RequestHandler,
+    pub request_handler: RequestHandler,
     campaigning: Option<JoinHandle<()>>,
     batching: JoinHandle<()>,
     supervising: JoinHandle<()>,
@@ -59,7 +59,7 @@ impl EngineParts {
     /// Starts Raft. Without a `profile`, selects the profile from the stored membership.
     pub async fn start(&self, profile: Option<Profile>) -> Result<Engine, ConsensusError> {
         let mut log = LogStore::new(self.disk.clone());
-        let mut machine = self.machine.clone();
+        let mut machine = self.state_machine.clone();
         let membership = StorageHelper::new(&mut log, &mut machine)
             .get_membership()
             .await
@@ -119,7 +119,7 @@ impl EngineParts {
             raft,
             proposer,
             profile,
-            elector,
+            request_handler: elector,
             campaigning: standing,
             batching,
             supervising,
@@ -145,7 +145,7 @@ impl Engine {
         let Engine {
             raft,
             proposer,
-            elector,
+            request_handler: elector,
             campaigning: standing,
             mut batching,
             supervising,

@@ -62,7 +62,7 @@ pub enum ConsensusError {
     #[error("failed to bootstrap the cluster")]
     Bootstrap(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("failed to encode or decode the cluster state")]
-    Image(#[source] SnapshotError),
+    Snapshot(#[source] SnapshotError),
     #[error("{dir} already contains a Raft log")]
     NotEmpty { dir: PathBuf },
     #[error("{dir} contains no cluster state: this node has never been a master")]

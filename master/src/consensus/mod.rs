@@ -196,7 +196,7 @@ impl Consensus {
             disk,
             snapshots,
             store: store.clone(),
-            machine,
+            state_machine: machine,
             peers: Arc::new(WatchedLink::new(peers)),
             election_state: standing.clone(),
             leadership,
@@ -315,7 +315,7 @@ impl Consensus {
 
     /// Handles a request from another master.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
-        let elector = read(&self.engine).as_ref().map(|engine| engine.elector.clone());
+        let elector = read(&self.engine).as_ref().map(|engine| engine.request_handler.clone());
         match elector {
             Some(elector) => elector.handle(request).await,
             None => RaftReply::Stopped(openraft::error::Fatal::Stopped),
@@ -397,7 +397,7 @@ impl Consensus {
     /// The voter was shut down, or encoding failed.
     pub fn export_snapshot(&self) -> Result<Vec<u8>, ConsensusError> {
         let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
-        parts.machine.contents().encode().map_err(ConsensusError::Image)
+        parts.state_machine.contents().encode().map_err(ConsensusError::Snapshot)
     }
 
     /// Stops the voter and releases the directory. Queued proposals fail, but the store stays

@@ -40,9 +40,9 @@ impl StateSnapshot {
     /// Decodes the output of [`super::Consensus::export_snapshot`].
     ///
     /// # Errors
-    /// [`ConsensusError::Image`] if the data is damaged or has a newer format.
+    /// [`ConsensusError::Snapshot`] if the data is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, ConsensusError> {
-        Contents::decode(bytes).map(Self).map_err(ConsensusError::Image)
+        Contents::decode(bytes).map(Self).map_err(ConsensusError::Snapshot)
     }
 
     pub fn state(&self) -> &State {

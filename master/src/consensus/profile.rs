@@ -88,7 +88,8 @@ impl Profile {
     pub(super) fn config(self, snapshot_every: u64) -> Result<Arc<Config>, ConsensusError> {
         let (heartbeat, election_min, election_max) = self.timing_ms();
         #[cfg(feature = "simulation")]
-        let (election_min, election_max) = super::simulated::pinned(election_min, election_max);
+        let (election_min, election_max) =
+            super::simulated::fixed_election_timeout(election_min, election_max);
         let config = Config {
             cluster_name: "bramble".to_string(),
             heartbeat_interval: heartbeat,

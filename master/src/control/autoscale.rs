@@ -27,7 +27,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let policies = control.store.read(policies);
         if policies.is_empty() {
             (before, pasts) = (Vec::new(), BTreeMap::new());
-            control.view.record_metric_errors(BTreeMap::new());
+            control.diagnostics.record_metric_errors(BTreeMap::new());
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
@@ -55,7 +55,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 }
                 evaluate(control, app, policy, past, &load).await;
             }
-            for (app, why) in control.view.record_metric_errors(unread) {
+            for (app, why) in control.diagnostics.record_metric_errors(unread) {
                 tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
             before = present;

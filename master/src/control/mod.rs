@@ -31,7 +31,7 @@ pub struct Control {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub offers: Arc<OfferBook>,
-    pub view: Arc<LoopDiagnostics>,
+    pub diagnostics: Arc<LoopDiagnostics>,
     /// Used to query agents for the resource usage of apps.
     pub streams: Arc<dyn OpenStream>,
     /// Whether to rebalance tasks onto recently joined agents.

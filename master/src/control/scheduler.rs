@@ -65,7 +65,7 @@ fn schedule(control: &Control, turn: u64) -> SchedulePass {
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
-        control.view.record_placement(&placement, &offers, now);
+        control.diagnostics.record_placement(&placement, &offers, now);
         let delayed = state.next_wake(now).map(|at| at.since_ms(now).max(1));
         let refused = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
         let next_ms = match (delayed, refused) {
@@ -100,7 +100,7 @@ async fn assign(
                 let resources = needs.get(&placed.instance_id).copied().unwrap_or_default();
                 let (ports, devices) = (placed.ports, placed.devices);
                 let pending = Pending { index: committed.index, resources, ports, devices };
-                control.offers.spend(&placed.agent_id, pending);
+                control.offers.record_placement(&placed.agent_id, pending);
             }
             refused.then_some(Duration::from_millis(REJECTED_RETRY_MS))
         }

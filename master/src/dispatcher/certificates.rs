@@ -2,7 +2,7 @@
 //! the cluster's HTTPS CA.
 
 use super::Dispatcher;
-use crate::api_tls::{HttpsError, authority, names_of};
+use crate::api_tls::{HttpsError, https_ca, names_of};
 use bramble_core::model::State;
 use bramble_core::services::ServiceTable;
 use bramble_net::HttpsCaError;
@@ -190,7 +190,7 @@ impl CertificateCache {
         host: &str,
         names: &[String],
     ) -> Result<Secret, CertificateError> {
-        let (version, authority) = authority(&dispatcher.store, &dispatcher.vault).await?;
+        let (version, authority) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
         let now_ms = dispatcher.store.now().0;
         let fresh = |one: &&Issued| {
             one.authority == version

@@ -72,7 +72,7 @@ impl Dispatcher {
                 settled &= self.set_reachable(&agent_id, false).await;
             }
             // An agent may have reconnected while it was being marked unreachable.
-            for agent_id in self.returned() {
+            for agent_id in self.reconnected_agents() {
                 settled &= self.set_reachable(&agent_id, true).await;
             }
             if !settled {
@@ -223,7 +223,7 @@ impl Dispatcher {
     }
 
     /// Returns the agents that have a session but are marked unreachable.
-    fn returned(&self) -> Vec<AgentId> {
+    fn reconnected_agents(&self) -> Vec<AgentId> {
         let sessions = self.sessions();
         self.store.read(|state| {
             let away = state.away.keys().filter(|id| sessions.contains_key(*id));

@@ -242,7 +242,7 @@ impl Dispatcher {
     }
 
     /// Closes an agent's session with the given reason.
-    pub fn end(&self, agent_id: &AgentId, dismissal: Dismissal) {
+    pub fn close_session(&self, agent_id: &AgentId, dismissal: Dismissal) {
         if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.link.connection()) {
             dismissal.close(link);
         }

@@ -121,7 +121,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         ended = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => ended,
         closed = line.closed() => Err(closed),
         failed = register_again(dispatcher, agent, level) => Err(failed),
-        () = overdue(&dismissed) => Ok(()),
+        () = wait_for_last_frame(&dismissed) => Ok(()),
     }
 }
 
@@ -145,7 +145,7 @@ async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -
 }
 
 /// Returns once a cancelled session has had time to finish its current frame.
-async fn overdue(dismissed: &CancellationToken) {
+async fn wait_for_last_frame(dismissed: &CancellationToken) {
     dismissed.cancelled().await;
     tokio::time::sleep(LAST_FRAME_TIMEOUT).await;
 }
@@ -284,7 +284,7 @@ async fn send_updates(
         }
         tokio::select! {
             () = dismissed.cancelled() => return Ok(()),
-            () = at(look_again), if look_again.is_some() => {}
+            () = sleep_until(look_again), if look_again.is_some() => {}
             Ok(()) = followed.changed(), if look_again.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             changed = addresses.changed() => if changed.is_err() { return Ok(()) },
@@ -298,7 +298,7 @@ async fn send_updates(
     }
 }
 
-async fn at(moment: Option<Instant>) {
+async fn sleep_until(moment: Option<Instant>) {
     tokio::time::sleep_until(moment.unwrap_or_else(Instant::now)).await;
 }
 

@@ -21,13 +21,13 @@ pub struct EventFilter {
     /// Event types to include. Empty means all of Marathon's types.
     pub types: BTreeSet<String>,
     /// Whether to include bramble-specific types, which crash some Marathon clients.
-    pub own: bool,
+    pub include_native: bool,
 }
 
 impl EventFilter {
     fn matches(&self, notice: &Notice) -> bool {
         self.types.contains(notice.event_type())
-            || (self.types.is_empty() && (self.own || !notice.is_own()))
+            || (self.types.is_empty() && (self.include_native || !notice.is_native()))
     }
 }
 
@@ -46,7 +46,7 @@ struct Inner {
 
 struct Listener {
     sender: mpsc::Sender<Arc<Notice>>,
-    wanted: EventFilter,
+    filter: EventFilter,
     /// Cancelled to close the stream if the listener is too slow. `None` for callbacks, which drop
     /// events instead.
     disconnect: Option<CancellationToken>,
@@ -135,13 +135,13 @@ impl Inner {
         let (sender, receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
         let number = self.next;
         self.next += 1;
-        self.listeners.insert(number, Listener { sender, wanted, disconnect: cut });
+        self.listeners.insert(number, Listener { sender, filter: wanted, disconnect: cut });
         (number, receiver)
     }
 
     fn broadcast(&mut self, notice: &Arc<Notice>) {
         self.listeners.retain(|_, listener| {
-            if !listener.wanted.matches(notice) {
+            if !listener.filter.matches(notice) {
                 return true;
             }
             match (listener.sender.try_send(notice.clone()), &listener.disconnect) {
@@ -224,7 +224,7 @@ mod tests {
     async fn a_filter_lets_nothing_else_through() {
         let hub = Arc::new(hub());
         let types = ["app_terminated_event".to_string(), "x".to_string()].into();
-        let wanted = EventFilter { types, own: false };
+        let wanted = EventFilter { types, include_native: false };
         let mut stream = hub.attach("a".into(), wanted, CancellationToken::new()).unwrap();
         hub.publish(EventBody::SchedulerDisconnected {});
         hub.publish(note(1));

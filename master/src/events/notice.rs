@@ -41,7 +41,7 @@ impl Notice {
     }
 
     /// Returns whether the event type is specific to bramble and does not exist in Marathon.
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_native(&self) -> bool {
         self.body.is_native()
     }
 

@@ -108,8 +108,10 @@ pub fn job(
     match read.number("maxDisconnectSeconds", usual) {
         0 => {}
         seconds if seconds <= DISCONNECT_S_MAX => job.stop_when_disconnected(seconds),
-        _ => read
-            .refuse("maxDisconnectSeconds", format!("must be at most {DISCONNECT_S_MAX} (7 days)")),
+        _ => read.add_error(
+            "maxDisconnectSeconds",
+            format!("must be at most {DISCONNECT_S_MAX} (7 days)"),
+        ),
     }
     let counts = read.counts();
     match read.errors.is_empty() {
@@ -207,7 +209,7 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
     let (app, errors) = checked(&definition, now);
     read.errors.extend(errors.into_iter().map(with_job_path));
     if app.is_resident() {
-        read.refuse("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
+        read.add_error("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
     }
     app
 }

@@ -16,7 +16,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn refuse(&mut self, field: &str, error: impl Into<String>) {
+    pub fn add_error(&mut self, field: &str, error: impl Into<String>) {
         self.errors.push(FieldError::new(format!("/{field}"), error));
     }
 
@@ -29,7 +29,7 @@ impl<'a> Reader<'a> {
             None => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => {
-                self.refuse(field, format!("must be a string, not {other}"));
+                self.add_error(field, format!("must be a string, not {other}"));
                 String::new()
             }
         }
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
     pub fn texts(&mut self, field: &str) -> Vec<String> {
         let list = self.get(field).map(chronos::string_list);
         list.unwrap_or_else(|| Some(Vec::new())).unwrap_or_else(|| {
-            self.refuse(field, "must be a list of strings");
+            self.add_error(field, "must be a list of strings");
             Vec::new()
         })
     }
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
             None => usual,
             Some(Some(value)) => value,
             Some(None) => {
-                self.refuse(field, "must be true or false");
+                self.add_error(field, "must be true or false");
                 usual
             }
         }
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         };
         let number = number.filter(|number: &f64| number.is_finite() && *number >= 0.0);
         if number.is_none() {
-            self.refuse(field, format!("must be a non-negative number, not {value}"));
+            self.add_error(field, format!("must be a non-negative number, not {value}"));
         }
         number
     }
@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
     pub fn number(&mut self, field: &str, usual: u64) -> u64 {
         let Some(number) = self.non_negative(field) else { return usual };
         if number.fract() != 0.0 || number > f64::from(i32::MAX) {
-            self.refuse(field, format!("must be an integer of at most {}", i32::MAX));
+            self.add_error(field, format!("must be an integer of at most {}", i32::MAX));
             return usual;
         }
         number as u64
@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
         match text.trim() {
             "" => usual,
             text => jobs::period_ms(text).unwrap_or_else(|| {
-                self.refuse(field, format!("'{text}' is not a valid duration, such as PT60S"));
+                self.add_error(field, format!("'{text}' is not a valid duration, such as PT60S"));
                 usual
             }),
         }
@@ -107,13 +107,13 @@ impl<'a> Reader<'a> {
             c => c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'),
         };
         if name.is_empty() {
-            self.refuse("name", "is missing");
+            self.add_error("name", "is missing");
         } else if !name.chars().all(fits) {
-            self.refuse("name", "the job's name is invalid. Allowed names: '([\\w\\.-]+)'");
+            self.add_error("name", "the job's name is invalid. Allowed names: '([\\w\\.-]+)'");
         } else if matches!(name.as_str(), "." | "..") {
-            self.refuse("name", "must not be '.' or '..', which cannot be part of a URL");
+            self.add_error("name", "must not be '.' or '..', which cannot be part of a URL");
         } else if name.len() > NAME_CHARS_MAX {
-            self.refuse("name", format!("must have at most {NAME_CHARS_MAX} characters"));
+            self.add_error("name", format!("must have at most {NAME_CHARS_MAX} characters"));
         }
         JobName(name)
     }
@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
         let parents: BTreeSet<JobName> = self.texts("parents").into_iter().map(JobName).collect();
         if !parents.is_empty() {
             if !schedule.trim().is_empty() {
-                self.refuse("schedule", "a job cannot have both a schedule and parents");
+                self.add_error("schedule", "a job cannot have both a schedule and parents");
             }
             return (Trigger::Parents(parents), None, None);
         }
@@ -151,7 +151,10 @@ impl<'a> Reader<'a> {
                 };
                 let text = error.to_string();
                 let text = text.split_once(": ").filter(|(named, _)| *named == field);
-                self.refuse(field, text.map_or_else(|| error.to_string(), |(_, rest)| rest.into()));
+                self.add_error(
+                    field,
+                    text.map_or_else(|| error.to_string(), |(_, rest)| rest.into()),
+                );
                 (Trigger::Request, None, None)
             }
         }
@@ -166,7 +169,7 @@ impl<'a> Reader<'a> {
             "skip" => MissedRunPolicy::Skip,
             "all" => MissedRunPolicy::All,
             other => {
-                self.refuse("missed", format!("must be skip, once or all, not {other}"));
+                self.add_error("missed", format!("must be skip, once or all, not {other}"));
                 MissedRunPolicy::Once
             }
         }
@@ -178,7 +181,7 @@ impl<'a> Reader<'a> {
             None => &[],
             Some(Value::Array(items)) => items,
             Some(other) => {
-                self.refuse(field, format!("must be a list, not {other}"));
+                self.add_error(field, format!("must be a list, not {other}"));
                 &[]
             }
         }
@@ -187,7 +190,7 @@ impl<'a> Reader<'a> {
     pub fn container(&mut self) -> Option<Value> {
         let container = self.get("container")?;
         let Some(container) = container.as_object() else {
-            self.refuse("container", format!("must be an object, not {container}"));
+            self.add_error("container", format!("must be an object, not {container}"));
             return None;
         };
         let docker = container.get("docker");
@@ -199,14 +202,14 @@ impl<'a> Reader<'a> {
             let is_empty = |value: &Value| value.is_null() || value == "" || value == &json!([]);
             if !container.values().all(is_empty) {
                 let told = "is missing. Omit the container to run the job directly on the host";
-                self.refuse("container/image", told);
+                self.add_error("container/image", told);
             }
             return None;
         };
         let kind = get("type").cloned().unwrap_or_else(|| "DOCKER".into());
         let kinds = ["DOCKER", "MESOS"];
         if !kind.as_str().is_some_and(|kind| kinds.contains(&kind.to_ascii_uppercase().as_str())) {
-            self.refuse("container/type", format!("must be DOCKER or MESOS, not {kind}"));
+            self.add_error("container/type", format!("must be DOCKER or MESOS, not {kind}"));
         }
         let of = |key: &str, usual: Value| get(key).cloned().unwrap_or(usual);
         let is_docker = kind.as_str().is_none_or(|kind| !kind.eq_ignore_ascii_case("MESOS"));
@@ -258,7 +261,7 @@ impl<'a> Reader<'a> {
                 }
                 _ => {
                     let told = format!("{rule} must be [attribute, EQUALS|LIKE|UNLIKE, value]");
-                    self.refuse("constraints", told);
+                    self.add_error("constraints", told);
                 }
             }
         }
@@ -275,7 +278,7 @@ impl<'a> Reader<'a> {
         });
         for pair in pairs {
             let Some((name, value)) = pair else {
-                self.refuse("environmentVariables", "each variable needs a name and a value");
+                self.add_error("environmentVariables", "each variable needs a name and a value");
                 continue;
             };
             if let Some(source) = value.get("secret").and_then(Value::as_str) {

@@ -34,7 +34,7 @@ pub(super) fn resolve(
     base: Option<&App>,
     errors: &mut Vec<FieldError>,
 ) -> Networking {
-    refuse_mixtures(update, errors);
+    reject_conflicting_fields(update, errors);
     let (spoken, said) = requested_networks(update, errors);
     let networks =
         said.or_else(|| base.map(|b| b.networks.clone())).unwrap_or_else(|| vec![Network::Host]);
@@ -71,7 +71,7 @@ pub(super) fn resolve(
     Networking { networks, container, port_definitions }
 }
 
-fn refuse_mixtures(update: &AppUpdate, errors: &mut Vec<FieldError>) {
+fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let docker = update.container.given().and_then(|c| c.docker.as_ref());
     let has_networks = update.networks.given().is_some_and(|n| !n.is_empty());
     let mut refuse = |holds: bool, path: &str, message: &str| {

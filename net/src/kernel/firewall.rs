@@ -84,7 +84,7 @@ impl Firewall {
 
     /// Allows outbound connections from `bridge` and their replies, if Docker is installed and that
     /// traffic is dropped. Inbound connections from other hosts stay blocked.
-    pub async fn allow_beside_docker(&mut self, bridge: &str) {
+    pub async fn add_docker_rules(&mut self, bridge: &str) {
         let Some(forward) = self.blocking(Hook::Forward, bridge) else { return };
         if !forward.jumps.contains(DOCKER_CHAIN) {
             return;
@@ -98,7 +98,7 @@ impl Firewall {
         self.refresh().await;
     }
 
-    /// Removes the rules that [`Firewall::allow_beside_docker`] added.
+    /// Removes the rules that [`Firewall::add_docker_rules`] added.
     pub async fn remove_docker_rules(&self, bridge: &str) {
         if self.chains.iter().any(|chain| chain.name == DOCKER_CHAIN) {
             for rule in docker_rules(bridge) {

@@ -42,13 +42,13 @@ pub struct StepJson {
 pub struct ActionJson {
     pub action: &'static str,
     #[serde(flatten)]
-    pub of: ActedOnJson,
+    pub of: ActionTargetJson,
 }
 
 /// The target of an action. The JSON key is `app` or `pod`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum ActedOnJson {
+pub enum ActionTargetJson {
     App(String),
     Pod(String),
 }
@@ -94,8 +94,8 @@ pub fn step(step: &Step) -> StepJson {
 fn action(action: &DeploymentAction) -> ActionJson {
     let id = action.app_id.0.clone();
     match action.pod {
-        true => ActionJson { action: action.kind.on_pod(), of: ActedOnJson::Pod(id) },
-        false => ActionJson { action: action.kind.as_str(), of: ActedOnJson::App(id) },
+        true => ActionJson { action: action.kind.on_pod(), of: ActionTargetJson::Pod(id) },
+        false => ActionJson { action: action.kind.as_str(), of: ActionTargetJson::App(id) },
     }
 }
 

@@ -59,13 +59,13 @@ impl ErrorBody {
     }
 
     /// Malformed JSON (400). `details` holds the parser's message.
-    pub fn broken_json(parser_text: impl Into<String>) -> Self {
+    pub fn malformed_json(parser_text: impl Into<String>) -> Self {
         let details = Some(Details::Text(parser_text.into()));
         Self { details, ..Self::message("Invalid JSON") }
     }
 
     /// The body is not JSON, or is a JSON type that cannot be a definition (400).
-    pub fn no_json(details: impl Into<String>) -> Self {
+    pub fn not_json(details: impl Into<String>) -> Self {
         let details = Some(Details::Text(details.into()));
         Self { details, ..Self::message("Please specify data in JSON format") }
     }
@@ -76,13 +76,13 @@ impl ErrorBody {
     }
 
     /// Semantic validation errors (422).
-    pub fn not_valid(fields: Vec<FieldError>) -> Self {
+    pub fn validation_failed(fields: Vec<FieldError>) -> Self {
         Self { details: Some(Details::Fields(fields)), ..Self::message("Object is not valid") }
     }
 
     /// Semantic validation errors reported by `core` (422).
     pub fn violations(violations: &[Violation]) -> Self {
-        Self::not_valid(fields(violations))
+        Self::validation_failed(fields(violations))
     }
 
     /// An affected app is locked by running deployments (409).
@@ -165,7 +165,7 @@ mod tests {
             r#"{"message":"Object is not valid","details":[{"path":"/a","errors":["one","three"]},{"path":"/b","errors":["two"]}]}"#
         );
         assert_eq!(
-            serde_json::to_string(&ErrorBody::broken_json("EOF")).unwrap(),
+            serde_json::to_string(&ErrorBody::malformed_json("EOF")).unwrap(),
             r#"{"message":"Invalid JSON","details":"EOF"}"#
         );
         let locked = ErrorBody::locked(&[DeploymentId::new("d")]);

@@ -12,7 +12,7 @@ pub const REASONS: [&str; 10] = bramble_core::scheduler::Reason::FUNNEL;
 
 /// The input data for one app in the launch queue.
 #[derive(Clone, Debug)]
-pub struct Waiting<'a> {
+pub struct QueuedApp<'a> {
     pub app: &'a App,
     /// Instances left to launch.
     pub count: u32,
@@ -83,11 +83,11 @@ pub struct RejectJson {
 }
 
 /// Converts the launch queue to JSON.
-pub fn queue<'a>(waiting: impl IntoIterator<Item = Waiting<'a>>) -> QueueJson {
+pub fn queue<'a>(waiting: impl IntoIterator<Item = QueuedApp<'a>>) -> QueueJson {
     QueueJson { queue: waiting.into_iter().map(item).collect() }
 }
 
-fn item(w: Waiting<'_>) -> QueueItemJson {
+fn item(w: QueuedApp<'_>) -> QueueItemJson {
     QueueItemJson {
         app: (!w.app.is_pod()).then(|| canonical(w.app)),
         pod: pod(w.app),

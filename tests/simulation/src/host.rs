@@ -252,7 +252,7 @@ impl Driver for SimulatedHost {
         let found = |(id, b): (&TaskId, &Process)| {
             let held = SimulatedContainer { machine: self.clone(), id: id.clone() };
             let found = match &b.ended {
-                Some(exit) => RecoveredTask::Ended(ContainerExit::Exited(exit.clone())),
+                Some(exit) => RecoveredTask::Exited(ContainerExit::Exited(exit.clone())),
                 None if b.started => RecoveredTask::Running(held),
                 None => RecoveredTask::Created(held),
             };

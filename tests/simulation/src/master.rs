@@ -155,7 +155,7 @@ impl MasterNode {
             store: store.clone(),
             propose,
             offers,
-            view: Arc::default(),
+            diagnostics: Arc::default(),
             streams: dispatcher.clone(),
             own: self.id,
             membership: Arc::new(Members(consensus.clone())),

@@ -9,7 +9,7 @@ mod proxy;
 pub use nft::NftPublisher;
 pub use proxy::ProxyPublisher;
 
-use super::Publication;
+use super::PublishMode;
 use bramble_core::model::HostAlert;
 use bramble_net::{Firewall, Hook, NftError};
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ struct Active {
     proxy: ProxyPublisher,
     /// Serves IPv6 while nftables handles IPv4, because containers have no IPv6 address to DNAT to.
     ipv6_proxy: ProxyPublisher,
-    publication: Publication,
+    publication: PublishMode,
     firewall: Firewall,
     /// Whether this process has written the complete table.
     table_written: bool,
@@ -97,13 +97,13 @@ impl Active {
     async fn refresh_firewall(&mut self) -> bool {
         let refreshed = self.firewall.refresh().await;
         if refreshed {
-            self.firewall.allow_beside_docker(self.nft.bridge()).await;
+            self.firewall.add_docker_rules(self.nft.bridge()).await;
         }
         refreshed
     }
 
     async fn publish(&mut self, maps: PortMaps) -> Result<(), PublishError> {
-        if self.publication == Publication::Auto && self.write_table(&maps).await? {
+        if self.publication == PublishMode::Auto && self.write_table(&maps).await? {
             self.proxy.replace(PortMaps::new()).await?;
             if let Err(error) = self.ipv6_proxy.replace(maps).await {
                 let error: &dyn std::error::Error = &error;
@@ -147,7 +147,7 @@ impl Active {
 impl PortPublisher {
     pub fn new(
         nft: NftPublisher,
-        publication: Publication,
+        publication: PublishMode,
         watched: watch::Sender<PortMaps>,
     ) -> PortPublisher {
         PortPublisher {

@@ -2,7 +2,7 @@
 //! `sleep` processes in further namespaces act as containers and as an external host. Dropping the
 //! guards removes everything, even after a failure. The real host's network is never changed.
 
-use crate::network::link::Links;
+use crate::network::link::Netlink;
 use crate::network::namespace::Namespace;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::geteuid;
@@ -41,7 +41,7 @@ pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'stat
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
-            let links = Links::open().expect("netlink");
+            let links = Netlink::open().expect("netlink");
             let lo = links.index_of("lo").await.expect("lists").expect("lo exists");
             links.set_up(lo).await.expect("lo goes up");
             let lan = links.create_bridge(LAN, HOST_IP).await.expect("a lan");
@@ -84,7 +84,7 @@ impl NetnsProcess {
     /// Starts an external host on the LAN, not behind the bridge.
     pub async fn outside() -> NetnsProcess {
         let machine = NetnsProcess::start();
-        let links = Links::open().expect("netlink");
+        let links = Netlink::open().expect("netlink");
         let lan = links.index_of(LAN).await.expect("lists").expect("the lan");
         let namespace = Namespace::of_process(machine.pid()).expect("its namespace");
         let ns = namespace.as_fd();

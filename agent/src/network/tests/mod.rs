@@ -3,10 +3,10 @@
 mod lab;
 
 use super::address::Subnet;
-use super::link::{Links, veth_name};
+use super::link::{Netlink, veth_name};
 use super::publish::{PortMaps, ProxyPublisher};
 use super::{
-    BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, Publication, Transport,
+    BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, PublishMode, Transport,
 };
 use bramble_core::model::{HostAlertKind, PublishedPort, SubnetShare, TaskId};
 use futures_util::future::join_all;
@@ -26,7 +26,7 @@ fn port(host_port: u16, container_port: u16, tcp: bool) -> PublishedPort {
     PublishedPort { host_port, container_port, tcp, udp: !tcp }
 }
 
-fn network(directory: &TempDir, publication: Publication) -> Network {
+fn network(directory: &TempDir, publication: PublishMode) -> Network {
     let config = NetworkConfig {
         bridge: BRIDGE.to_string(),
         subnet: None,
@@ -75,7 +75,7 @@ fn name_of(reply: std::io::Result<String>) -> String {
 fn nftables_publish_ports_every_way() {
     if has_nft() {
         on_a_host(|| async {
-            lifecycle(Publication::Auto).await;
+            lifecycle(PublishMode::Auto).await;
             assert!(!tables().contains("bramble"), "{}", tables());
         });
     }
@@ -91,7 +91,7 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
     for value in ["0", "1"] {
         on_a_host(move || async move {
             match std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", value) {
-                Ok(()) => lifecycle(Publication::Auto).await,
+                Ok(()) => lifecycle(PublishMode::Auto).await,
                 // Without br_netfilter there is only one case, which the test above covers.
                 Err(e) => eprintln!("br_netfilter is not loaded here: {e}"),
             }
@@ -101,7 +101,7 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
 
 #[test]
 fn the_proxy_publishes_ports_every_way() {
-    on_a_host(|| lifecycle(Publication::Proxy));
+    on_a_host(|| lifecycle(PublishMode::Proxy));
 }
 
 /// A process that has just started a child may hold closed sockets a moment longer.
@@ -123,7 +123,7 @@ fn the_proxy_waits_for_a_port_that_becomes_free() {
 }
 
 /// Runs two containers through their whole lifecycle, from attaching them to removing the bridge.
-async fn lifecycle(publication: Publication) {
+async fn lifecycle(publication: PublishMode) {
     let directory = directory();
     let network = network(&directory, publication);
     network.prune(&[]).await.expect("nothing to prune");
@@ -140,7 +140,7 @@ async fn lifecycle(publication: Publication) {
 
     reach(&one, &two, first.ip, publication).await;
     conflicts(&network).await;
-    if publication == Publication::Auto {
+    if publication == PublishMode::Auto {
         // Firewall rule sets commonly start with this command.
         let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
         assert!(flushed.expect("nft runs").success());
@@ -155,7 +155,7 @@ async fn lifecycle(publication: Publication) {
     restart(&directory, publication, &mut one, first.ip, &ports).await;
 }
 
-async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publication: Publication) {
+async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publication: PublishMode) {
     let mut outside = NetnsProcess::outside().await;
     outside.serve("outside", 80, 53).await;
     for ip in [LOCALHOST, HOST_IP] {
@@ -165,7 +165,7 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
     }
     let seen = outside.inside(|| http(HOST_IP, 18_080)).await.expect("from outside");
     assert_eq!(name_of(outside.inside(|| udp(HOST_IP, 15_353)).await), "one");
-    if publication == Publication::Auto {
+    if publication == PublishMode::Auto {
         // The program in the container sees the client's own address.
         assert_eq!(seen, format!("one {OUTSIDE_IP}"));
     }
@@ -177,7 +177,7 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
     }
     assert_eq!(name_of(two.inside(|| udp(HOST_IP, 15_353)).await), "one", "hairpin");
     assert_eq!(name_of(two.inside(move || http(first, 80)).await), "one", "directly");
-    if publication == Publication::Auto {
+    if publication == PublishMode::Auto {
         let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("the way out");
         assert_eq!(reply, format!("outside {HOST_IP}"));
     }
@@ -191,7 +191,7 @@ async fn conflicts(network: &Network) {
     let refused =
         network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
     assert!(
-        matches!(refused, Err(NetworkError::PortTaken { transport: Transport::Tcp, port: 18_090 })),
+        matches!(refused, Err(NetworkError::PortInUse { transport: Transport::Tcp, port: 18_090 })),
         "{refused:?}"
     );
     let refused =
@@ -214,7 +214,7 @@ async fn conflicts(network: &Network) {
 /// removed once the last task is gone.
 async fn restart(
     directory: &TempDir,
-    publication: Publication,
+    publication: PublishMode,
     one: &mut NetnsProcess,
     ip: Ipv4Addr,
     ports: &[PublishedPort],
@@ -244,7 +244,7 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
     on_a_host(|| async {
         let directory = directory();
         std::fs::write(directory.path().join("subnet"), "192.0.2.0/24\n").expect("writes");
-        let network = network(&directory, Publication::Proxy);
+        let network = network(&directory, PublishMode::Proxy);
         let machine = NetnsProcess::start();
         let attached =
             network.attach(&task("one"), machine.pid(), &[], None).await.expect("attaches");
@@ -262,11 +262,11 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
             state_dir: directory.path().to_path_buf(),
             run_dir: directory.path().to_path_buf(),
         };
-        let second = Network::open_with(config, Publication::Proxy).expect("a good name");
+        let second = Network::open_with(config, PublishMode::Proxy).expect("a good name");
         let other = NetnsProcess::start();
         let refused = second.attach(&task("two"), other.pid(), &[], None).await;
         assert!(
-            matches!(refused, Err(NetworkError::Bridge(BridgeError::Collides { .. }))),
+            matches!(refused, Err(NetworkError::Bridge(BridgeError::SubnetOverlap { .. }))),
             "{refused:?}"
         );
     });
@@ -280,7 +280,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
     }
     on_a_host(|| async {
         let directory = directory();
-        let network = network(&directory, Publication::Auto);
+        let network = network(&directory, PublishMode::Auto);
         let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
         let share = Some(SubnetShare { number: 1, given: 3 });
@@ -300,7 +300,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         assert_eq!(name_of(two.inside(move || http(first.ip, 80)).await), "one");
         assert_ne!(first.ip, second.ip);
         // Without a default route the kernel would reject the connection even without our rule.
-        let links = Links::open().expect("netlink");
+        let links = Netlink::open().expect("netlink");
         links.set_default_route(OUTSIDE_IP).await.expect("a way out");
         let elsewhere = Ipv4Addr::new(10, 228, 8, 2);
         for refused in
@@ -317,7 +317,7 @@ fn many_tasks_attach_and_detach_concurrently() {
     const TASKS: u16 = 24;
     on_a_host(|| async {
         let directory = directory();
-        let network = network(&directory, Publication::Proxy);
+        let network = network(&directory, PublishMode::Proxy);
         let machines: Vec<NetnsProcess> = (0..TASKS).map(|_| NetnsProcess::start()).collect();
         let ids: Vec<TaskId> = (0..TASKS).map(|n| task(&format!("t{n}"))).collect();
         let ports: Vec<[_; 1]> = (0..TASKS).map(|n| [port(31_000 + n, 80, true)]).collect();
@@ -349,7 +349,7 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
         return;
     }
     on_a_host(|| async {
-        let network = network(&directory(), Publication::Auto);
+        let network = network(&directory(), PublishMode::Auto);
         let (mut one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         one.serve("one", 80, 53).await;
         outside.serve("outside", 80, 53).await;
@@ -382,7 +382,7 @@ fn containers_reach_other_hosts_beside_docker() {
             "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; \
              iptables -A DOCKER-USER -j RETURN",
         );
-        let network = network(&directory(), Publication::Auto);
+        let network = network(&directory(), PublishMode::Auto);
         let (one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         outside.serve("outside", 80, 53).await;
         network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
@@ -451,7 +451,7 @@ fn veth_names_are_short_and_unique() {
 fn network_futures_are_send() {
     fn sendable<T: Send>(_: T) {}
     let directory = directory();
-    let (network, task) = (network(&directory, Publication::Proxy), task("one"));
+    let (network, task) = (network(&directory, PublishMode::Proxy), task("one"));
     sendable(network.attach(&task, 1, &[], None));
     sendable(network.adopt(&task, 1, &[]));
     sendable(network.detach(&task));

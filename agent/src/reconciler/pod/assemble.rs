@@ -34,7 +34,7 @@ pub fn assemble<C: Container>(
             RecoveredTask::Running(container) => {
                 RecoveredTask::Running(TaskContainers::One(container))
             }
-            RecoveredTask::Ended(ending) => RecoveredTask::Ended(ending),
+            RecoveredTask::Exited(ending) => RecoveredTask::Exited(ending),
             RecoveredTask::Dead => RecoveredTask::Dead,
         };
         (id, found)
@@ -65,12 +65,12 @@ fn joined<C: Container>(
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 PodPart::Live(container)
             }
-            Some(RecoveredTask::Ended(ending)) => PodPart::Ended(ending),
+            Some(RecoveredTask::Exited(ending)) => PodPart::Ended(ending),
             Some(RecoveredTask::Dead) | None => PodPart::Ended(ContainerExit::ExecutorDied),
         })
         .collect();
     if let Some(ends) = all_ended(&parts) {
-        return Some(RecoveredTask::Ended(ContainerExit::Pod(ends)));
+        return Some(RecoveredTask::Exited(ContainerExit::Pod(ends)));
     }
     let whole = TaskContainers::Pod(Pod::new(pod, parts));
     Some(if created { RecoveredTask::Created(whole) } else { RecoveredTask::Running(whole) })
@@ -79,7 +79,7 @@ fn joined<C: Container>(
 fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
     match part {
         Some(RecoveredTask::Running(_)) => true,
-        Some(RecoveredTask::Ended(ContainerExit::Exited(exit))) => exit.failure.is_none(),
+        Some(RecoveredTask::Exited(ContainerExit::Exited(exit))) => exit.failure.is_none(),
         _ => false,
     }
 }
@@ -94,5 +94,5 @@ fn all_ended<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
         .collect();
     let endings = endings?;
     let culprit = endings.iter().flatten().position(|ending| !is_success(ending));
-    Some(PodExits { endings, culprit })
+    Some(PodExits { exits: endings, first_failure: culprit })
 }

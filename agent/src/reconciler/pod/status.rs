@@ -18,13 +18,13 @@ pub(in crate::reconciler) fn pod_terminal_status(
     stop_reason: Option<&str>,
 ) -> TerminalStatus {
     let containers = ended(ends, &spec.pod, stop_reason);
-    let culprit = ends.culprit.and_then(|at| containers.get(at)?.as_ref());
+    let culprit = ends.first_failure.and_then(|at| containers.get(at)?.as_ref());
     let (state, message, exit_code) = match culprit {
         None => (TaskState::Finished, ALL_FINISHED.to_string(), Some(0)),
         Some(one) if one.state == TaskState::Failed => {
             (TaskState::Failed, format!("container {}: {}", one.name, one.message), one.exit_code)
         }
-        Some(_) if ends.endings.iter().flatten().any(is_lease_over) => {
+        Some(_) if ends.exits.iter().flatten().any(is_lease_over) => {
             (TaskState::Killed, stop_reason.unwrap_or(LEASE_EXPIRED).to_string(), None)
         }
         Some(_) => (TaskState::Killed, stop_reason.unwrap_or(STOPPED).to_string(), None),
@@ -44,10 +44,10 @@ pub(super) fn ended(
     stop_reason: Option<&str>,
 ) -> Vec<Option<ContainerStatus>> {
     let judged = |at: usize, reason: Option<&str>| {
-        let ending = ends.endings.get(at)?.as_ref()?;
+        let ending = ends.exits.get(at)?.as_ref()?;
         Some(terminal_status(ending, &pod.get(at)?.spec, reason))
     };
-    let failed = ends.culprit.filter(|at| {
+    let failed = ends.first_failure.filter(|at| {
         judged(*at, stop_reason).is_some_and(|terminal| terminal.state == TaskState::Failed)
     });
     let stopped_by = failed.and_then(|at| Some(format!("container {} failed", pod.get(at)?.name)));

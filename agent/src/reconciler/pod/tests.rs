@@ -59,7 +59,7 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let sights = ["p", "p-a", "p-b"].map(|id| seen(&agent, id));
     assert_eq!(
         sights,
-        [Some(ObservedState::Running), Some(ObservedState::Ended), Some(ObservedState::Running)]
+        [Some(ObservedState::Running), Some(ObservedState::Exited), Some(ObservedState::Running)]
     );
 
     exit(&machine, "p-b", 0);
@@ -70,7 +70,7 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let order = ["create p-a", "create p-b", "start p-a", "start p-b", "release p"];
     assert_eq!(log[..5], order);
     assert_eq!(log[5..], ["clean p-a", "clean p-b", "clean p"]);
-    assert_eq!(seen(&agent, "p-b"), Some(ObservedState::Ended));
+    assert_eq!(seen(&agent, "p-b"), Some(ObservedState::Exited));
     agent.leave().await;
 }
 
@@ -294,7 +294,7 @@ async fn a_restarted_agent_detects_exited_containers() {
         // The exit is reported once, no matter how often the agent restarts.
         let agent = Agent::start(directory.path(), &machine, "boot").await;
         assert_eq!(agent.waiting().last(), Some(&ended), "{found:?}");
-        assert_eq!(seen(&agent, "p"), Some(ObservedState::Ended));
+        assert_eq!(seen(&agent, "p"), Some(ObservedState::Exited));
         agent.leave().await;
     }
 }

@@ -37,11 +37,11 @@ impl PodWatch {
             let container = Arc::new(member(&pod, task));
             let has_health = !container.spec.health_checks.is_empty();
             let (performer, gate) = (Arc::clone(performer), Arc::clone(gate));
-            let checks = Checks::begin(performer, container, ip.clone(), resumed, gate);
+            let checks = Checks::start(performer, container, ip.clone(), resumed, gate);
             Member { checks, has_health, healthy }
         });
         let members = members.collect();
-        if ends.borrow().endings.iter().any(Option::is_some) {
+        if ends.borrow().exits.iter().any(Option::is_some) {
             ends.mark_changed();
         }
         Self { pod, ends, members }
@@ -49,7 +49,7 @@ impl PodWatch {
 
     /// Stops probing.
     pub(in crate::reconciler) fn end(&mut self) {
-        self.members.iter_mut().for_each(|member| member.checks.end());
+        self.members.iter_mut().for_each(|member| member.checks.stop());
     }
 
     /// Waits for the next event from any container. Cancel-safe.
@@ -74,9 +74,9 @@ impl PodWatch {
     /// Stops the checks of exited or stopping containers, so that their failures are not reported.
     fn handle_exits(&mut self) {
         let ends = self.ends.borrow_and_update();
-        for (member, ending) in self.members.iter_mut().zip(&ends.endings) {
-            if ending.is_some() || ends.culprit.is_some() {
-                member.checks.end();
+        for (member, ending) in self.members.iter_mut().zip(&ends.exits) {
+            if ending.is_some() || ends.first_failure.is_some() {
+                member.checks.stop();
             }
         }
     }
@@ -117,7 +117,7 @@ impl PodWatch {
 /// Returns unhealthy if any running container is, and healthy if all running containers with health
 /// checks are.
 fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
-    let runs = members.iter().zip(&ends.endings).filter(|(_, ending)| ending.is_none());
+    let runs = members.iter().zip(&ends.exits).filter(|(_, ending)| ending.is_none());
     let healths: Vec<Option<bool>> =
         runs.filter(|(member, _)| member.has_health).map(|(member, _)| member.healthy).collect();
     if healths.contains(&Some(false)) {

@@ -102,11 +102,11 @@ pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Resul
     for job in shown {
         table.row(vec![
             job.name.clone(),
-            starts(job),
+            format_trigger(job),
             job.next.as_deref().map_or_else(|| "-".into(), until),
-            last(job),
-            now(job),
-            short(&format!("{} {}", job.image, job.command)),
+            format_last_run(job),
+            format_active_runs(job),
+            truncate_command(&format!("{} {}", job.image, job.command)),
         ]);
     }
     table.sorted().print()?;
@@ -123,7 +123,7 @@ async fn all(client: &Client) -> Result<Vec<JobSummary>> {
         .context("failed to parse the response")
 }
 
-fn starts(job: &JobSummary) -> String {
+fn format_trigger(job: &JobSummary) -> String {
     let when = match (job.schedule.as_str(), job.parents.is_empty()) {
         ("", false) => format!("after {}", job.parents.join(", ")),
         ("", true) => "on demand".into(),
@@ -133,14 +133,14 @@ fn starts(job: &JobSummary) -> String {
     if job.disabled { format!("{when} (disabled)") } else { when }
 }
 
-fn last(job: &JobSummary) -> String {
+fn format_last_run(job: &JobSummary) -> String {
     match (&job.last, &job.last_at) {
         (Some(state), Some(at)) => format!("{state} {} ago", since(at)),
         _ => "-".into(),
     }
 }
 
-fn now(job: &JobSummary) -> String {
+fn format_active_runs(job: &JobSummary) -> String {
     match (job.running, job.waiting) {
         (0, 0) => "-".into(),
         (running, 0) => format!("{running} running"),
@@ -149,7 +149,7 @@ fn now(job: &JobSummary) -> String {
     }
 }
 
-fn short(command: &str) -> String {
+fn truncate_command(command: &str) -> String {
     let line = command.split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(COMMAND_CHARS) {
         Some((end, _)) => format!("{}...", &line[..end]),
@@ -223,7 +223,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
                 print(&format!(
                     "{} depended on this job and now starts {}\n",
                     other.name,
-                    starts(other)
+                    format_trigger(other)
                 ))?;
             }
             Ok(0)
@@ -324,7 +324,8 @@ pub(crate) async fn explain(client: &Client, common: &GlobalArgs, job: &str) -> 
 fn why(details: &JobDetails) -> String {
     let job = &details.job;
     let next = job.next.iter().map(|at| format!(", next {}", until(at)));
-    let mut text = format!("{}: starts {}{}\n", job.name, starts(job), next.collect::<String>());
+    let mut text =
+        format!("{}: starts {}{}\n", job.name, format_trigger(job), next.collect::<String>());
     if !job.waits_for.is_empty() {
         let missing = job.waits_for.join(", ");
         text += &format!("waiting for the next successful run of {missing}\n");

@@ -191,7 +191,7 @@ async fn wait_for_deployment(
             if let Some(failure) = failed(&seen, app, since) {
                 bail!("{failure}");
             }
-            if just_over && is_later(&seen, version) {
+            if just_over && is_superseded(&seen, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
             }
             young |= has_new_unchecked_tasks(&seen, version);
@@ -243,7 +243,7 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
 
 /// Returns whether an app's configuration changed after `version`, the version being deployed. A
 /// change to only the instance count does not supersede it, because apps may autoscale.
-fn is_later(app: &Value, version: &str) -> bool {
+fn is_superseded(app: &Value, version: &str) -> bool {
     let wanted = timestamp::parse(version);
     let configured = app.get("versionInfo").map(|info| text(info, "lastConfigChangeAt"));
     let at = configured.filter(|at| !at.is_empty()).unwrap_or_else(|| text(app, "version"));
@@ -365,9 +365,9 @@ mod tests {
     #[test]
     fn a_later_version_is_another_deployment() {
         for (now, wanted, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
-            assert_eq!(is_later(&json!({ "version": now }), wanted), later, "{now} {wanted}");
+            assert_eq!(is_superseded(&json!({ "version": now }), wanted), later, "{now} {wanted}");
         }
-        assert!(!is_later(&json!({ "version": NEW }), ""), "nothing was to be deployed");
+        assert!(!is_superseded(&json!({ "version": NEW }), ""), "nothing was to be deployed");
     }
 
     #[test]

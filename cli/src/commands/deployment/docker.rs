@@ -77,7 +77,7 @@ async fn print_notes(client: &Client, made: &Translation) {
             taken.extend(ports.map(|port| (port, text(app, "id").to_string())));
         }
     }
-    for note in bramble_compose::clashes(&made.apps, &taken).iter().chain(&made.notes) {
+    for note in bramble_compose::port_conflicts(&made.apps, &taken).iter().chain(&made.notes) {
         note!("note: {note}");
     }
 }

@@ -72,7 +72,11 @@ fn busy(before: u64, now: u64, seconds: f64) -> f64 {
     now.saturating_sub(before) as f64 / 1000.0 / seconds
 }
 
-fn machines(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> Vec<(String, f64)> {
+fn node_cpu_usage(
+    before: &[NodeUsageView],
+    now: &[NodeUsageView],
+    seconds: f64,
+) -> Vec<(String, f64)> {
     let cpus = |machine: &NodeUsageView| {
         let earlier = before.iter().find(|one| one.id == machine.id)?.measured.machine.busy_ms;
         Some(busy(earlier, machine.measured.machine.busy_ms, seconds))
@@ -107,7 +111,7 @@ fn apps(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> BTreeM
 
 fn render(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
     let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
-    for ((name, cpus), machine) in machines(before, now, seconds).into_iter().zip(now) {
+    for ((name, cpus), machine) in node_cpu_usage(before, now, seconds).into_iter().zip(now) {
         let whole = &machine.measured.machine;
         let memory = whole.memory_bytes.saturating_sub(whole.memory_available_bytes);
         let heat = machine.measured.vitals.temperature_c;
@@ -142,7 +146,7 @@ fn as_json(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> ser
             "requestsPerSecond": row.requests, "errorsPerSecond": row.errors})
     };
     json!({
-        "machines": machines(before, now, seconds).into_iter().map(machine).collect::<Vec<_>>(),
+        "machines": node_cpu_usage(before, now, seconds).into_iter().map(machine).collect::<Vec<_>>(),
         "apps": apps(before, now, seconds).into_iter().map(app).collect::<Vec<_>>(),
     })
 }

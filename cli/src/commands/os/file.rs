@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
 /// Size of the header in bytes.
-const HEAD_BYTES: usize = 4096;
+const HEADER_BYTES: usize = 4096;
 /// The first line of the header. The CLI reads only the header; the node verifies the whole file.
 const MAGIC: &str = "# bramble node update 2\n";
 
@@ -23,7 +23,7 @@ pub struct UpdateFile {
 }
 
 #[derive(Deserialize)]
-struct Head {
+struct Header {
     version: String,
     board: String,
     length: u64,
@@ -40,7 +40,7 @@ impl UpdateFile {
             tokio::fs::File::open(path).await.with_context(|| format!("failed to open {shown}"))?;
         let bytes = file.metadata().await.with_context(|| format!("failed to read {shown}"))?.len();
         let mut head = Vec::new();
-        let read = (&mut file).take(HEAD_BYTES as u64).read_to_end(&mut head).await;
+        let read = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
         read.with_context(|| format!("failed to read {shown}"))?;
         let Some(head) = parse(&head) else {
             bail!(
@@ -48,7 +48,7 @@ impl UpdateFile {
                  build` writes next to the image"
             );
         };
-        if bytes != HEAD_BYTES as u64 + head.length {
+        if bytes != HEADER_BYTES as u64 + head.length {
             bail!("{shown} is incomplete: its size ({bytes} bytes) does not match its header");
         }
         Ok(Self { path: path.into(), version: head.version, board: head.board, bytes })
@@ -73,8 +73,8 @@ pub fn lock_file(path: &Path) -> Result<Option<Flock<File>>> {
     }
 }
 
-fn parse(head: &[u8]) -> Option<Head> {
-    let text = head.get(..HEAD_BYTES)?.strip_prefix(MAGIC.as_bytes())?;
+fn parse(head: &[u8]) -> Option<Header> {
+    let text = head.get(..HEADER_BYTES)?.strip_prefix(MAGIC.as_bytes())?;
     let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
     toml::from_str(std::str::from_utf8(&text[..end]).ok()?).ok()
 }
@@ -107,7 +107,7 @@ mod tests {
              sha256 = \"x\"\n"
         )
         .into_bytes();
-        content.resize(HEAD_BYTES, 0);
+        content.resize(HEADER_BYTES, 0);
         let short = open(&content).await.expect_err("not whole").to_string();
         assert!(short.contains("incomplete"), "{short}");
         content.extend(b"12345");

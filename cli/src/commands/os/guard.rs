@@ -8,7 +8,7 @@ use bramble_protocol::native::{MasterView, OsView};
 use std::time::{Duration, Instant};
 
 /// A master that responded within this many seconds counts as reachable.
-const PRESENT_SECONDS: u64 = 10;
+const REACHABLE_WITHIN_S: u64 = 10;
 /// Maximum time to wait for all masters to notice that the previously updated node is back.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const VOTER: &str = "voter";
@@ -32,7 +32,7 @@ pub async fn check(client: &Client, id: &str) -> Result<()> {
 
 /// Returns whether a master has responded recently.
 pub fn is_reachable(master: &MasterView) -> bool {
-    master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < PRESENT_SECONDS)
+    master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_WITHIN_S)
 }
 
 fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<String> {

@@ -41,7 +41,7 @@ pub struct NodeUpdate<'a> {
     pub file: &'a UpdateFile,
     /// Whether this command runs on the node being updated. If so, the reboot terminates the
     /// command, which therefore cannot wait for the node.
-    pub own: bool,
+    pub is_local: bool,
     /// Whether the node has no agent, and therefore no tasks to migrate.
     pub master_only: bool,
     pub drain: Duration,
@@ -70,7 +70,7 @@ enum BootState {
 /// The result of an upload that the node did not reject outright.
 enum Upload {
     Done,
-    Broken(anyhow::Error),
+    Interrupted(anyhow::Error),
 }
 
 impl NodeUpdate<'_> {
@@ -92,7 +92,7 @@ impl NodeUpdate<'_> {
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that an operator drained stays drained.
         let opens = self.stage.drained.load(Ordering::Relaxed);
-        let path = format!("os/try?alone={}&drained={}", self.own, !opens);
+        let path = format!("os/try?alone={}&drained={}", self.is_local, !opens);
         let tried = with_timeout(self.post(&path)).await;
         if let Err(error) = tried
             && !self.is_going_down().await
@@ -100,7 +100,7 @@ impl NodeUpdate<'_> {
             self.stage.restarts.store(false, Ordering::Relaxed);
             return Err(self.back_out(error).await);
         }
-        if self.own {
+        if self.is_local {
             self.report(
                 "this is the local node; it confirms its new image automatically after the \
                  reboot",
@@ -211,7 +211,7 @@ impl NodeUpdate<'_> {
             self.check_slot().await?;
             match self.upload_once().await? {
                 Upload::Done => break,
-                Upload::Broken(error) => {
+                Upload::Interrupted(error) => {
                     let verdict = error.downcast_ref::<UploadRejected>().cloned();
                     // The same rejection twice means that another attempt will not help.
                     if verdict.is_some() && verdict == last {
@@ -294,7 +294,7 @@ impl NodeUpdate<'_> {
         };
         bar.finish_and_clear();
         let done = done.with_context(|| format!("failed to write the spare slot of {}", self.host));
-        Ok(done.map_or_else(Upload::Broken, |_| Upload::Done))
+        Ok(done.map_or_else(Upload::Interrupted, |_| Upload::Done))
     }
 
     async fn drain_view(&self, method: Method) -> Result<DrainView> {
@@ -348,7 +348,7 @@ impl NodeUpdate<'_> {
 
     /// Returns whether the node is rebooting even though its response was lost.
     async fn is_going_down(&self) -> bool {
-        if self.own {
+        if self.is_local {
             // If the local node is rebooting, this process is terminated during the sleep.
             tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
             return false;

@@ -97,7 +97,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Resu
         or_interrupted(free, &mut signals).await.with_context(ends)?;
         let node = NodeUpdate {
             client,
-            own: own == Some(view.agent_id.as_str()),
+            is_local: own == Some(view.agent_id.as_str()),
             id: view.agent_id,
             master_only: view.master_only,
             host: host.clone(),

@@ -116,7 +116,7 @@ pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
         ]);
     }
     let mut text = table.render();
-    if let Some(pods) = pods::beside_apps(client).await? {
+    if let Some(pods) = pods::render_for_app_list(client).await? {
         text.push_str(&format!("\n{pods}"));
     }
     print(&text)?;

@@ -16,7 +16,7 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     let path = encode(name.trim_matches('/'));
     let status = StatusCode::NOT_FOUND;
     if let Ok(group) = client.get(&format!("/v2/groups/{path}")).await {
-        return ClientError::Refused { status, message: of_group(name, &group) }.into();
+        return ClientError::Refused { status, message: group_hint(name, &group) }.into();
     }
     if client.get(&format!("/v2/pods/{path}")).await.is_ok() {
         let message = format!(
@@ -25,11 +25,11 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
         );
         return ClientError::Refused { status, message }.into();
     }
-    of_job(client, name, error).await
+    with_job_hint(client, name, error).await
 }
 
 /// Replaces a "not found" error for an app or task with a hint if `name` is a job.
-pub async fn of_job(client: &Client, name: &str, error: Error) -> Error {
+pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = StatusCode::NOT_FOUND;
     let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
     if !unknown || client.get(&runs::path(name)).await.is_err() {
@@ -41,7 +41,7 @@ pub async fn of_job(client: &Client, name: &str, error: Error) -> Error {
     ClientError::Refused { status, message }.into()
 }
 
-fn of_group(name: &str, group: &Value) -> String {
+fn group_hint(name: &str, group: &Value) -> String {
     let mut apps = Vec::new();
     collect(group, &mut apps);
     match apps.is_empty() {
@@ -64,8 +64,8 @@ mod tests {
     fn a_group_names_its_apps() {
         let group = json!({"id": "/shop", "apps": [{"id": "/shop/web"}],
             "groups": [{"apps": [{"id": "/shop/db/main"}]}]});
-        let said = of_group("shop", &group);
+        let said = group_hint("shop", &group);
         assert_eq!(said, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
-        assert_eq!(of_group("shop", &json!({"apps": []})), "shop is a group without apps");
+        assert_eq!(group_hint("shop", &json!({"apps": []})), "shop is a group without apps");
     }
 }

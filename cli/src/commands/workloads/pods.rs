@@ -32,7 +32,7 @@ pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
 }
 
 /// Renders the pod table for `bramble apps`. Returns `None` if there are no pods.
-pub async fn beside_apps(client: &Client) -> Result<Option<String>> {
+pub async fn render_for_app_list(client: &Client) -> Result<Option<String>> {
     let statuses = client.get("/v2/pods/::status").await?;
     let any = statuses.as_array().is_some_and(|all| !all.is_empty());
     Ok(any.then(|| table(&statuses).render()))

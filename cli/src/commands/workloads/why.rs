@@ -85,7 +85,7 @@ fn render(why: &Why) -> String {
     if !why.deployments.is_empty() {
         lines.push(format!("in deployment {}", why.deployments.join(", ")));
     }
-    lines.extend(why.lost_ports.iter().flat_map(lost_port));
+    lines.extend(why.lost_ports.iter().flat_map(port_conflict_lines));
     lines.extend(why.unreached.iter().cloned());
     lines.extend(forecast(&why.outlook));
     lines.push(String::new());
@@ -107,7 +107,7 @@ fn has_no_problems(why: &Why) -> bool {
 }
 
 /// Explains why clients cannot reach the app on a service port.
-fn lost_port(lost: &PortConflictView) -> Vec<String> {
+fn port_conflict_lines(lost: &PortConflictView) -> Vec<String> {
     let port = lost.port;
     let app = lost.app.iter().map(|app| {
         format!("service port {port} is already assigned to {app}. Choose another port")

@@ -44,7 +44,7 @@ struct QuietPeriod {
 impl QuietPeriod {
     /// Returns whether the quiet period has elapsed. `rounds` is the total number of completed
     /// probe rounds. Any observation other than `Nobody` restarts the period.
-    fn lasted(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
+    fn has_elapsed(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
         if heard != Observation::Nobody {
             self.since = None;
             return false;
@@ -72,7 +72,7 @@ pub async fn wait_until_quiet(
             // or each node would wait for the other.
             standing = None;
         }
-        if silence.lasted(heard, now, finder.probe_results().rounds) {
+        if silence.has_elapsed(heard, now, finder.probe_results().rounds) {
             return standing;
         }
         let Some(candidates) = &mut candidates else {
@@ -203,7 +203,7 @@ impl WaitLogger {
                  nodes are permanently lost, restart this node"
             ),
             Observation::Cluster => tracing::info!("cluster already exists, joining"),
-            Observation::Nobody if finder.listens() => {
+            Observation::Nobody if finder.has_mdns() => {
                 tracing::info!(
                     seconds = QUIET_PERIOD.as_secs(),
                     "checking for an existing cluster"
@@ -246,7 +246,7 @@ mod tests {
         let (mut silence, start) = (QuietPeriod::default(), Instant::now());
         for (at, heard, rounds, founds) in all {
             let now = start + Duration::from_secs(*at);
-            assert_eq!(silence.lasted(*heard, now, *rounds), *founds, "at {at}: {heard:?}");
+            assert_eq!(silence.has_elapsed(*heard, now, *rounds), *founds, "at {at}: {heard:?}");
         }
     }
 

@@ -74,7 +74,7 @@ pub struct Demand<'a> {
     /// The names of secrets that the app needs but that do not exist.
     pub missing_secrets: Vec<String>,
     /// Agents that are ineligible for this app even if they have free capacity.
-    pub closed: BTreeMap<AgentId, Ineligibility>,
+    pub ineligible: BTreeMap<AgentId, Ineligibility>,
     /// Agents on which the app has failed, with the failure counts. The scheduler prefers other
     /// agents.
     pub avoided: BTreeMap<AgentId, u32>,

@@ -34,7 +34,7 @@ pub fn certainly_expired_at(away: Time) -> Time {
 
 /// Returns whether a task may start at `now_ms` under a lease that expires at `until_ms`. It may
 /// not if it would have to stop immediately.
-pub fn may_begin(until_ms: u64, now_ms: u64) -> bool {
+pub fn may_start(until_ms: u64, now_ms: u64) -> bool {
     until_ms.saturating_sub(LEASE_GRACE_MS) > now_ms
 }
 
@@ -53,7 +53,7 @@ mod tests {
     fn a_task_begins_only_with_time_to_run() {
         for (until, now, may) in [(0, 0, false), (0, 5, false), (2_000, 0, false), (2_001, 0, true)]
         {
-            assert_eq!(may_begin(until, now), may, "{until} {now}");
+            assert_eq!(may_start(until, now), may, "{until} {now}");
         }
         assert_eq!(stop_and_kill_times(10_000), (8_000, 10_000));
         assert_eq!(stop_and_kill_times(1_000), (0, 1_000));

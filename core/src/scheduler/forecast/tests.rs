@@ -80,7 +80,7 @@ fn a_new_app_is_placed_where_there_is_capacity() {
     assert_eq!(placement_counts(&found), [("a", 2), ("b", 1)]);
     assert_eq!((found.desired, found.unplaced), (3, 0));
     assert!(found.blockers.is_empty());
-    assert_eq!(found.silent, [AgentId::new("gone")]);
+    assert_eq!(found.without_offer, [AgentId::new("gone")]);
 
     let found = forecast(&state, offers, &app(4));
     assert_eq!((placement_counts(&found), found.unplaced), (vec![("a", 2), ("b", 1)], 1));

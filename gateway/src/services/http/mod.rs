@@ -114,12 +114,12 @@ impl HttpProxy {
 
     /// Closes pooled connections and drops counters that the plan no longer needs.
     pub fn prune(&self, plan: &Plan) {
-        let targets = plan.ports.values().chain(plan.web.targets());
+        let targets = plan.ports.values().chain(plan.http_routes.targets());
         let servers: HashSet<SocketAddr> =
             targets.flat_map(|target| &target.servers).map(|server| server.address).collect();
         self.pool.prune(|server| servers.contains(server));
         let apps: HashSet<&AppId> = plan
-            .web
+            .http_routes
             .targets()
             .chain(plan.ports.values())
             .filter_map(|one| one.app.as_ref())
@@ -180,7 +180,7 @@ impl HttpProxy {
             return false;
         };
         let host = tls::sni_host(&greeting[..count]);
-        host.is_some_and(|host| self.state().plan.web.has_host(&host))
+        host.is_some_and(|host| self.state().plan.http_routes.has_host(&host))
     }
 
     /// Serves the requests of a connection.

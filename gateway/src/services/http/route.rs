@@ -24,7 +24,7 @@ impl HttpProxy {
     ) -> Response<ResponseBody> {
         let (parts, body) = request.into_parts();
         let known = self.state();
-        let proof = known.plan.proof.as_ref();
+        let proof = known.plan.acme_challenge.as_ref();
         if let Some(proof) = proof.and_then(|proof| proof.respond(host, parts.uri.path())) {
             return pages::text(proof);
         }
@@ -90,7 +90,7 @@ fn find<'a>(
     path: &str,
     visit: ClientInfo,
 ) -> Option<(&'a Arc<HttpRoute>, &'a Arc<Target>)> {
-    if let Some(routed) = known.plan.web.find(host, path) {
+    if let Some(routed) = known.plan.http_routes.find(host, path) {
         return Some((&routed.route, &routed.target));
     }
     let target = known.plan.ports.get(&(Transport::Tcp, visit.port))?;

@@ -51,14 +51,14 @@ impl<D: Read + Write + Seek> Editor<D> {
     pub fn read(&mut self, path: &str) -> Result<Vec<u8>, FatError> {
         let (_, found) = self.find(path)?;
         let found = found.filter(|found| !found.directory);
-        let found = found.ok_or_else(|| FatError::Absent(path.into()))?;
+        let found = found.ok_or_else(|| FatError::NotFound(path.into()))?;
         if u64::from(found.bytes) > READ_MAX {
-            return Err(FatError::Damaged("a file exceeds the size limit"));
+            return Err(FatError::Corrupt("a file exceeds the size limit"));
         }
         let mut bytes =
             self.clusters_of(found.cluster).and_then(|chain| self.read_chain(&chain))?;
         if bytes.len() < found.bytes as usize {
-            return Err(FatError::Damaged("a file is shorter than its recorded size"));
+            return Err(FatError::Corrupt("a file is shorter than its recorded size"));
         }
         bytes.truncate(found.bytes as usize);
         Ok(bytes)
@@ -72,7 +72,7 @@ impl<D: Read + Write + Seek> Editor<D> {
     pub fn write(&mut self, path: &str, bytes: &[u8]) -> Result<(), FatError> {
         let (mut directory, found) = self.find(path)?;
         if found.as_ref().is_some_and(|found| found.directory) {
-            return Err(FatError::Absent(path.into()));
+            return Err(FatError::NotFound(path.into()));
         }
         let size = u32::try_from(bytes.len()).map_err(|_| FatError::Full(bytes.len() as u64))?;
         let clusters = self.allocate(bytes.len() as u64)?;
@@ -81,7 +81,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         match found {
             Some(found) => {
                 entry::set_cluster_and_size(
-                    &mut directory.bytes[found.place * ENTRY..][..ENTRY],
+                    &mut directory.bytes[found.index * ENTRY..][..ENTRY],
                     first,
                     size,
                 );
@@ -129,10 +129,10 @@ impl<D: Read + Write + Seek> Editor<D> {
                 return Ok((directory, found));
             }
             let inside = found.filter(|found| found.directory);
-            let inside = inside.ok_or_else(|| FatError::Absent(path.into()))?;
+            let inside = inside.ok_or_else(|| FatError::NotFound(path.into()))?;
             directory = self.directory(inside.cluster)?;
         }
-        Err(FatError::Absent(path.into()))
+        Err(FatError::NotFound(path.into()))
     }
 
     fn directory(&mut self, cluster: u32) -> Result<Directory, FatError> {
@@ -171,10 +171,10 @@ impl<D: Read + Write + Seek> Editor<D> {
         let mut cluster = first;
         while cluster != 0 && cluster < END_FROM {
             let next = self.table.get(cluster as usize).filter(|_| cluster >= FIRST_CLUSTER);
-            let next = *next.ok_or(FatError::Damaged("a cluster is out of range"))?;
+            let next = *next.ok_or(FatError::Corrupt("a cluster is out of range"))?;
             chain.push(cluster);
             if chain.len() as u64 * self.geometry.cluster_bytes() > READ_MAX {
-                return Err(FatError::Damaged("a cluster chain has a loop"));
+                return Err(FatError::Corrupt("a cluster chain has a loop"));
             }
             cluster = next & CLUSTER_BITS;
         }

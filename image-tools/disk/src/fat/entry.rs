@@ -11,9 +11,9 @@ pub const LONG: u8 = 0x0f;
 const REMOVED: u8 = 0xe5;
 /// The first date that FAT can store, 1980-01-01.
 const DATE: u16 = 1 << 5 | 1;
-/// Number of UTF-16 code units in a long-name entry. `LONG_PLACES` gives their offsets.
+/// Number of UTF-16 code units in a long-name entry. `LONG_NAME_OFFSETS` gives their offsets.
 const LONG_UNITS: usize = 13;
-const LONG_PLACES: [(usize, usize); 3] = [(1, 5), (14, 6), (28, 2)];
+const LONG_NAME_OFFSETS: [(usize, usize); 3] = [(1, 5), (14, 6), (28, 2)];
 const LAST_LONG: u8 = 0x40;
 /// Maximum name length, in UTF-16 code units.
 const NAME_UNITS_MAX: usize = 255;
@@ -112,7 +112,7 @@ fn long_entry(order: u8, units: &[u16], checksum: u8) -> [u8; ENTRY] {
     let mut entry = [0; ENTRY];
     (entry[0], entry[11], entry[13]) = (order, LONG, checksum);
     let mut units = units.iter();
-    for (at, count) in LONG_PLACES {
+    for (at, count) in LONG_NAME_OFFSETS {
         for (index, unit) in units.by_ref().take(count).enumerate() {
             entry[at + index * 2..][..2].copy_from_slice(&unit.to_le_bytes());
         }
@@ -147,7 +147,7 @@ pub struct DirEntry {
     pub cluster: u32,
     pub bytes: u32,
     /// Index of the short entry in the directory.
-    pub place: usize,
+    pub index: usize,
 }
 
 /// Parses a directory. Like other implementations, it ignores a long name whose checksum does not
@@ -178,7 +178,7 @@ fn parse_entry(entry: &[u8], place: usize, long: &[&[u8]]) -> DirEntry {
     let belongs = !long.is_empty() && long.iter().all(|part| part[13] == checksum(&short));
     let mut units: Vec<u16> = Vec::new();
     for part in long.iter().rev().filter(|_| belongs) {
-        for (at, count) in LONG_PLACES {
+        for (at, count) in LONG_NAME_OFFSETS {
             let unit =
                 |index: usize| u16::from_le_bytes([part[at + index * 2], part[at + index * 2 + 1]]);
             units.extend((0..count).map(unit));
@@ -192,6 +192,6 @@ fn parse_entry(entry: &[u8], place: usize, long: &[&[u8]]) -> DirEntry {
         directory: entry[11] & DIRECTORY != 0,
         cluster: (half(20) << 16 | half(26)) & super::CLUSTER_BITS,
         bytes: half(28) | half(30) << 16,
-        place,
+        index: place,
     }
 }

@@ -34,15 +34,15 @@ pub enum FatError {
     #[error("no FAT32 file system found")]
     NotFat,
     #[error("corrupt file system: {0}")]
-    Damaged(&'static str),
+    Corrupt(&'static str),
     #[error("{0} bytes is too small for FAT32 (minimum 33 MiB)")]
-    Small(u64),
+    TooSmall(u64),
     #[error("file system is full: {0} more bytes needed")]
     Full(u64),
     #[error("invalid FAT file name {0:?}")]
     Name(String),
     #[error("{0} not found")]
-    Absent(String),
+    NotFound(String),
     #[error("{path} has {found} bytes, expected {announced}")]
     Changed { path: String, announced: u64, found: u64 },
     #[error(transparent)]
@@ -70,7 +70,8 @@ impl Geometry {
         const CLUSTER_SECTORS: [u32; 4] = [8, 4, 2, 1];
         const ALIGN: u32 = 8;
         const RESERVED_MIN: u32 = 32;
-        let sectors = u32::try_from(bytes / SECTOR as u64).map_err(|_| FatError::Small(bytes))?;
+        let sectors =
+            u32::try_from(bytes / SECTOR as u64).map_err(|_| FatError::TooSmall(bytes))?;
         for cluster in CLUSTER_SECTORS {
             // The FAT is sized as if its own sectors were data, so it may be slightly larger than
             // needed.
@@ -83,7 +84,7 @@ impl Geometry {
                 return Ok(geometry);
             }
         }
-        Err(FatError::Small(bytes))
+        Err(FatError::TooSmall(bytes))
     }
 
     /// Parses the geometry from the boot sector.

@@ -69,8 +69,8 @@ fn written_volumes_pass_fsck_and_read_back() {
         for (name, content) in files() {
             assert!(editor.read(&name).unwrap() == content, "{name} on {mib} MiB");
         }
-        assert!(matches!(editor.read("overlays"), Err(FatError::Absent(_))));
-        assert!(matches!(editor.read("no/such"), Err(FatError::Absent(_))));
+        assert!(matches!(editor.read("overlays"), Err(FatError::NotFound(_))));
+        assert!(matches!(editor.read("no/such"), Err(FatError::NotFound(_))));
         std::fs::remove_file(&path).unwrap();
     }
 }
@@ -114,8 +114,8 @@ fn files_are_replaced_and_added() {
     for number in 0..100 {
         put(&mut editor, &format!("overlays/added-by-hand-{number}"), vec![number; 600]);
     }
-    assert!(matches!(editor.write("no/such", b""), Err(FatError::Absent(_))));
-    assert!(matches!(editor.write("overlays", b""), Err(FatError::Absent(_))));
+    assert!(matches!(editor.write("no/such", b""), Err(FatError::NotFound(_))));
+    assert!(matches!(editor.write("overlays", b""), Err(FatError::NotFound(_))));
     editor.finish().unwrap();
 
     let mut part = Vec::new();
@@ -136,7 +136,7 @@ fn lack_of_space_and_invalid_names_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
     let mut disk = File::create(&path).unwrap();
-    assert!(matches!(Volume::new("X").write(&mut disk, 32 * MIB), Err(FatError::Small(_))));
+    assert!(matches!(Volume::new("X").write(&mut disk, 32 * MIB), Err(FatError::TooSmall(_))));
     let mut volume = Volume::new("X");
     volume.add("large", Content::Bytes(vec![0; 34 << 20]));
     assert!(matches!(volume.write(&mut disk, 34 * MIB), Err(FatError::Full(_))));
@@ -168,5 +168,5 @@ fn garbage_is_rejected() {
     let geometry = Geometry::parse(&sector).unwrap();
     disk.seek(SeekFrom::Start(geometry.table_position(0) + 8)).unwrap();
     disk.write_all(&2u32.to_le_bytes()).unwrap();
-    assert!(matches!(open(&path, 0).read("bramble.toml"), Err(FatError::Damaged(_))));
+    assert!(matches!(open(&path, 0).read("bramble.toml"), Err(FatError::Corrupt(_))));
 }

@@ -53,7 +53,7 @@ fn a_card_holds_the_image_and_its_own_settings() {
     let card_now = fs::read(&card).unwrap();
     assert!(card_now[..bytes.len()] == bytes && card_now.len() == before_bytes);
     let settings = Settings { hostname: Some("pi-7".into()), ..Settings::default() };
-    let changes = Changes { settings, founding: Some(b"f".to_vec()) };
+    let changes = Changes { settings, bootstrap_file: Some(b"f".to_vec()) };
     let ready = check(&image, &target, &changes).unwrap();
     let written = write(&ready, &mut target, &changes, true).unwrap();
     // The card does not boot if it is removed at this point.
@@ -100,7 +100,7 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
         assert!(flash(&other, &mut target, &Changes::default(), true).is_err());
     }
     let settings = Settings { role: Some("boss".into()), ..Settings::default() };
-    let changes = Changes { settings, founding: None };
+    let changes = Changes { settings, bootstrap_file: None };
     let before = fs::read(path("card")).unwrap();
     assert!(flash(&image, &mut target, &changes, true).is_err());
     assert!(fs::read(path("card")).unwrap() == before);

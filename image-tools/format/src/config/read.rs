@@ -30,7 +30,7 @@ impl Value<'_> {
 /// Reads the values of one file and collects warnings.
 pub struct Reader<'a> {
     text: &'a str,
-    complaints: Vec<ConfigWarning>,
+    warnings: Vec<ConfigWarning>,
 }
 
 /// Blanks out lines that are not valid TOML. An invalid section header blanks the whole section,
@@ -94,18 +94,18 @@ fn line_of(text: &str, at: usize) -> usize {
 impl<'a> Reader<'a> {
     /// Creates a reader for valid TOML. `complaints` holds the warnings from [`repair`].
     pub fn new(text: &'a str, complaints: Vec<ConfigWarning>) -> Self {
-        Self { text, complaints }
+        Self { text, warnings: complaints }
     }
 
     /// Returns all warnings, sorted by line.
     pub fn finish(mut self) -> Vec<ConfigWarning> {
-        self.complaints.sort_by_key(|complaint| complaint.line);
-        let more = self.complaints.len().saturating_sub(WARNINGS_MAX);
-        self.complaints.truncate(WARNINGS_MAX);
-        if let (Some(last), true) = (self.complaints.last_mut(), more > 0) {
+        self.warnings.sort_by_key(|complaint| complaint.line);
+        let more = self.warnings.len().saturating_sub(WARNINGS_MAX);
+        self.warnings.truncate(WARNINGS_MAX);
+        if let (Some(last), true) = (self.warnings.last_mut(), more > 0) {
             last.text += &format!(" (and {more} more)");
         }
-        self.complaints
+        self.warnings
     }
 
     /// Returns the top-level entries.
@@ -255,7 +255,7 @@ impl<'a> Reader<'a> {
     }
 
     fn push(&mut self, at: usize, text: String) {
-        self.complaints.push(ConfigWarning { line: line_of(self.text, at), text });
+        self.warnings.push(ConfigWarning { line: line_of(self.text, at), text });
     }
 }
 

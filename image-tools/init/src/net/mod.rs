@@ -29,11 +29,11 @@ const ETHERNET: &str = "1";
 pub struct Network {
     known: BTreeSet<String>,
     /// The interface with the static address.
-    fixed: Option<String>,
+    static_interface: Option<String>,
     /// Problems to report to the user.
     pub warnings: Vec<String>,
     /// When each Wi-Fi interface started connecting.
-    radios: BTreeMap<String, Instant>,
+    wifi_started_at: BTreeMap<String, Instant>,
     /// Each interface's carrier change count at the last check.
     changes: BTreeMap<String, u64>,
 }
@@ -56,10 +56,10 @@ impl Network {
             self.known.remove(&gone);
             services.remove(&format!("dhcp {gone}"));
             services.remove(&format!("wifi {gone}"));
-            self.radios.remove(&gone);
+            self.wifi_started_at.remove(&gone);
             let _ = fs::remove_file(Path::new(STATE_DIR).join(&gone));
-            if self.fixed.as_ref() == Some(&gone) {
-                self.fixed = None;
+            if self.static_interface.as_ref() == Some(&gone) {
+                self.static_interface = None;
             }
             log(&format!("{gone}: interface removed"));
         }
@@ -95,7 +95,7 @@ impl Network {
             let name = &wifi.ssid;
             format!("{radio} is not connected to \"{name}\". Check ssid, password and country")
         };
-        self.radios.iter().filter(lost).map(told).collect()
+        self.wifi_started_at.iter().filter(lost).map(told).collect()
     }
 
     fn set_up(&mut self, card: &str, config: &NodeConfig, hostname: &str, services: &mut Services) {
@@ -105,7 +105,7 @@ impl Network {
                 Ok(command) => {
                     let wifi = ServiceSpec::background(&format!("wifi {card}"), command);
                     services.add(ServiceSpec { logged: true, ..wifi });
-                    self.radios.insert(card.into(), Instant::now());
+                    self.wifi_started_at.insert(card.into(), Instant::now());
                 }
                 Err(reason) => return self.warnings.push(reason),
             }
@@ -126,8 +126,8 @@ impl Network {
             None => is_wifi(card) == config.wifi.is_some(),
         };
         match config.network.address {
-            Some(address) if place && self.fixed.is_none() => {
-                self.fixed = Some(card.into());
+            Some(address) if place && self.static_interface.is_none() => {
+                self.static_interface = Some(card.into());
                 let lease = Lease {
                     address: Some(address),
                     gateway: config.network.gateway,

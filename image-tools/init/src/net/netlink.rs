@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_understands_and_refuses() {
+    fn kernel_parses_requests_and_errors_are_reported() {
         assert_eq!(index("lo").unwrap(), 1);
         // Removing a missing address succeeds. Without CAP_NET_ADMIN, the kernel returns EPERM
         // before it checks the address.

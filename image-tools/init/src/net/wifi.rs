@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_phrases_reach_the_supplicant_whole() {
+    fn ssid_and_passphrase_are_passed_unchanged() {
         let mut wifi = Wifi { ssid: "a\"b".into(), password: None, country: Some("DE".into()) };
         let open = "country=DE\nnetwork={\n\tssid=612262\n\tscan_ssid=1\n\tkey_mgmt=NONE\n}\n";
         assert_eq!(config(&wifi), open);

@@ -28,7 +28,7 @@ impl Node {
                     if alone {
                         self_update::record(self.slots.running().other(), drained);
                     }
-                    self.down = Some(how);
+                    self.pending_shutdown = Some(how);
                     Reply::Done
                 }
                 Err(error) => refused(&error),
@@ -38,11 +38,11 @@ impl Node {
                 Err(error) => refused(&error),
             },
             Request::Reboot => {
-                self.down = Some(ShutdownMode::Reboot);
+                self.pending_shutdown = Some(ShutdownMode::Reboot);
                 Reply::Done
             }
             Request::Poweroff => {
-                self.down = Some(ShutdownMode::Poweroff);
+                self.pending_shutdown = Some(ShutdownMode::Poweroff);
                 Reply::Done
             }
         };

@@ -99,7 +99,7 @@ impl Node {
             watchdog,
             reporter: StatusReporter::new(),
             cluster_poll: ClusterPoll::default(),
-            runs,
+            bramble_enabled: runs,
             self_confirm_slot: self_update::pending_slot(),
             loading: None,
             failed_loads: 0,
@@ -108,7 +108,7 @@ impl Node {
             events,
             requests: asked,
             wake,
-            down: None,
+            pending_shutdown: None,
         })
     }
 }

@@ -102,7 +102,7 @@ impl ImportError {
 
 /// An import in progress. The caller may try several peers in turn.
 pub struct Import {
-    bench: AsyncSession,
+    session: AsyncSession,
     name: ImageReference,
     /// Received blobs that are not published yet.
     received: Mutex<BTreeMap<Digest, Staged>>,
@@ -122,8 +122,10 @@ impl Import {
     /// The store cannot be written.
     pub async fn begin(store: &Arc<Store>, name: &ImageReference) -> Result<Import, ImportError> {
         let bench = AsyncSession::begin::<ImportError>(store).await?;
-        bench.work(|session| session.store().sweep_partials().map_err(ImportError::from)).await?;
-        Ok(Import { bench, name: name.clone(), received: Mutex::default() })
+        bench
+            .run_blocking(|session| session.store().sweep_partials().map_err(ImportError::from))
+            .await?;
+        Ok(Import { session: bench, name: name.clone(), received: Mutex::default() })
     }
 
     /// Fetches all missing content from one peer and adds the image to the index.
@@ -140,7 +142,7 @@ impl Import {
         let result = self.fetch_image(parts, source, progress).await;
         // After one layer fails, another may still be writing. Wait before anything touches its
         // file.
-        self.bench.idle().await;
+        self.session.idle().await;
         result
     }
 
@@ -149,8 +151,8 @@ impl Import {
     ///
     /// # Errors
     /// The runtime is shutting down.
-    pub async fn end(self) -> Result<(), ImportError> {
-        Ok(self.bench.end().await?)
+    pub async fn finish(self) -> Result<(), ImportError> {
+        Ok(self.session.close().await?)
     }
 
     async fn fetch_image<S: BlobSource>(
@@ -241,7 +243,7 @@ impl Import {
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Layer, ImportError> {
-        let session = self.bench.session();
+        let session = self.session.session();
         session.claim(&Object::Layer(part.diff_id.clone()));
         session.claim(&Object::Blob(part.blob.digest.clone()));
         let held = session.store().layer_lock(&part.diff_id).lock_owned().await;
@@ -251,8 +253,8 @@ impl Import {
             unpacked_bytes,
         };
         let wanted = part.diff_id.clone();
-        let here = self.bench.work(move |session| {
-            let bytes = session.present_layer(&wanted);
+        let here = self.session.run_blocking(move |session| {
+            let bytes = session.existing_layer_size(&wanted);
             Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&wanted))))
         });
         if let Some((bytes, other)) = here.await? {
@@ -262,7 +264,7 @@ impl Import {
         }
         let staged = self.blob(&part.blob, source, meter).await?;
         let (wanted, archive) = (part.diff_id.clone(), staged.clone());
-        let unpacked = self.bench.work(move |session| {
+        let unpacked = self.session.run_blocking(move |session| {
             // The closure holds the lock, so that unpacking can finish even if the import is
             // dropped.
             let _held = held;
@@ -287,12 +289,12 @@ impl Import {
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Staged, ImportError> {
-        let path = self.bench.session().store().path(&Object::Blob(blob.digest.clone()));
+        let path = self.session.session().store().path(&Object::Blob(blob.digest.clone()));
         if path.exists() {
             meter.skip(blob.size);
             return Ok(Staged { path, digest: blob.digest.clone(), size: blob.size });
         }
-        transfer::fetch(&self.bench, blob, source, meter).await
+        transfer::fetch(&self.session, blob, source, meter).await
     }
 
     async fn document<S: BlobSource>(
@@ -327,7 +329,7 @@ impl Import {
             session.commit(std::slice::from_ref(&image))?;
             Ok::<_, ImportError>(image)
         };
-        self.bench.work(work).await
+        self.session.run_blocking(work).await
     }
 
     fn received(&self) -> MutexGuard<'_, BTreeMap<Digest, Staged>> {

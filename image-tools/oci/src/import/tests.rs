@@ -76,7 +76,7 @@ impl BlobSource for Node {
 async fn import_from(to: &Node, from: &Node, name: &str) -> Result<Image, ImportError> {
     let import = Import::begin(&to.store, &name.parse().unwrap()).await.unwrap();
     let result = import.from(&from.parts(name), from, &|_| {}).await;
-    import.end().await.unwrap();
+    import.finish().await.unwrap();
     result
 }
 
@@ -202,14 +202,14 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
         let import = Import::begin(&to.store, &"x:1".parse().unwrap()).await.unwrap();
         let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
         assert!(error.is_corrupt(), "{what}: {error:?}");
-        import.end().await.unwrap();
+        import.finish().await.unwrap();
     }
     // The image does not match the requested digest.
     let pinned = format!("x@{}", y.digest()).parse().unwrap();
     let import = Import::begin(&to.store, &pinned).await.unwrap();
     let error = import.from(&x, &from, &|_| {}).await.unwrap_err();
     assert!(matches!(error, ImportError::OtherImage(_)), "{error:?}");
-    import.end().await.unwrap();
+    import.finish().await.unwrap();
     assert!(to.store.images().is_empty());
     assert_eq!((children(&to, "layers"), children(&to, "blobs/sha256")), (0, 0));
 }
@@ -227,12 +227,12 @@ async fn an_image_for_other_machines_stays_there_unless_it_is_labelled_wrongly()
     let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
     assert!(matches!(error, ImportError::Platform { .. }), "{error:?}");
     assert!(from.offsets().is_empty(), "no layer was requested");
-    import.end().await.unwrap();
+    import.finish().await.unwrap();
     let lines = Mutex::new(Vec::new());
     let import = Import::begin(&to.store, &"x".parse().unwrap()).await.unwrap();
     let progress = |line: String| lines.lock().unwrap().push(line);
     import.from(&from.parts("x"), &from, &progress).await.unwrap();
-    import.end().await.unwrap();
+    import.finish().await.unwrap();
     let lines = lines.into_inner().unwrap();
     assert!(lines[0].starts_with("warning: "), "{lines:?}");
     assert!(lines[1].contains("fetching image from far: "), "{lines:?}");

@@ -95,8 +95,9 @@ pub(super) async fn fetch<S: BlobSource>(
     meter: &ProgressMeter<'_>,
 ) -> Result<Staged, ImportError> {
     let digest = blob.digest.clone();
-    let open =
-        bench.work(move |session| Ok::<_, ImportError>(Partial::open(session.store(), &digest)?));
+    let open = bench.run_blocking(move |session| {
+        Ok::<_, ImportError>(Partial::open(session.store(), &digest)?)
+    });
     let mut partial = open.await?;
     loop {
         meter.skip(partial.size());
@@ -110,7 +111,7 @@ pub(super) async fn fetch<S: BlobSource>(
         let resumed = partial.is_resumed();
         meter.subtract(partial.size());
         let empty = move |_: &Session| Ok::<_, ImportError>(partial.restart()?);
-        partial = bench.work(empty).await?;
+        partial = bench.run_blocking(empty).await?;
         if !resumed {
             let (what, expected) = (format!("layer {}", blob.digest), blob.digest.clone());
             return Err(StoreError::DigestMismatch { what, expected, actual: digest }.into());
@@ -133,7 +134,7 @@ async fn continue_from<S: BlobSource>(
     let left = blob.size - partial.size();
     let mut reader = source.open(&blob.digest, partial.size()).await.map_err(broke)?;
     let (pieces, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
-    let writing = bench.work(move |session| {
+    let writing = bench.run_blocking(move |session| {
         while let Some(piece) = received.blocking_recv() {
             partial.writer().write(&piece, session.budget())?;
         }

@@ -90,7 +90,7 @@ impl Registry {
         let result = pull.run(progress).await;
         // After one layer fails, others may still be writing. Wait so that their files are cleaned
         // up too.
-        pull.bench.idle().await;
+        pull.session.idle().await;
         let broke_off = result.as_ref().is_err_and(PullError::is_transient);
         let over: Vec<AsyncSession> = {
             let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
@@ -99,13 +99,13 @@ impl Registry {
             let mut over: Vec<AsyncSession> =
                 unfinished.extract_if(.., old).map(|(_, bench)| bench).collect();
             match broke_off {
-                true => unfinished.push((Instant::now(), pull.bench)),
-                false => over.push(pull.bench),
+                true => unfinished.push((Instant::now(), pull.session)),
+                false => over.push(pull.session),
             }
             over
         };
         for bench in over {
-            bench.end().await?;
+            bench.close().await?;
         }
         result
     }
@@ -138,7 +138,7 @@ impl Registry {
         let origin = format!("{}://{host}", if plain { "http" } else { "https" });
         let client = Client::new(http, origin, reference, credentials);
         let bench = AsyncSession::begin::<PullError>(store).await?;
-        Ok(Pull { client, bench, name: reference.clone() })
+        Ok(Pull { client, session: bench, name: reference.clone() })
     }
 
     /// Whether the registry is configured as insecure or is on loopback, where traffic cannot be
@@ -165,7 +165,7 @@ fn is_loopback(registry: &str) -> bool {
 /// A pull in progress.
 struct Pull {
     client: Client,
-    bench: AsyncSession,
+    session: AsyncSession,
     name: ImageReference,
 }
 
@@ -245,7 +245,7 @@ impl Pull {
         &self,
         work: impl FnOnce(&Session) -> Result<T, PullError> + Send + 'static,
     ) -> Result<T, PullError> {
-        self.bench.work(work).await
+        self.session.run_blocking(work).await
     }
 
     /// Follows indexes to the manifest for the host platform.
@@ -309,20 +309,22 @@ impl Pull {
         progress: Progress<'_>,
     ) -> Result<Layer, PullError> {
         let blob = Object::Blob(descriptor.digest.clone());
-        self.bench.session().claim(&Object::Layer(diff_id.clone()));
-        self.bench.session().claim(&blob);
-        let held = self.bench.session().store().layer_lock(diff_id).lock_owned().await;
+        self.session.session().claim(&Object::Layer(diff_id.clone()));
+        self.session.session().claim(&blob);
+        let held = self.session.session().store().layer_lock(diff_id).lock_owned().await;
         let layer = |unpacked_bytes| Layer {
             diff_id: diff_id.clone(),
             blob: descriptor.digest.clone(),
             unpacked_bytes,
         };
         let wanted = diff_id.clone();
-        if let Some(bytes) = self.work(move |session| Ok(session.present_layer(&wanted))).await? {
+        if let Some(bytes) =
+            self.work(move |session| Ok(session.existing_layer_size(&wanted))).await?
+        {
             progress(format!("{step} already exists"));
             return Ok(layer(bytes));
         }
-        let path = self.bench.session().store().path(&blob);
+        let path = self.session.session().store().path(&blob);
         let staged = if path.exists() {
             Staged { path, digest: descriptor.digest.clone(), size: descriptor.size }
         } else {

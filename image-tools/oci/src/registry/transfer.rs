@@ -44,7 +44,7 @@ impl Retries {
 
     /// Waits before the next attempt. Returns the error if it is permanent or the retries are
     /// exhausted.
-    async fn after(&mut self, error: PullError) -> Result<(), PullError> {
+    async fn wait_or_fail(&mut self, error: PullError) -> Result<(), PullError> {
         let requested = error.retry_after().unwrap_or_default();
         if !error.is_transient() || requested > self.retry_after_max {
             return Err(error);
@@ -85,7 +85,7 @@ pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Dig
             Ok(response) => return Ok(announced_digest(&response)),
             // Let the subsequent GET report the error, because its body explains the rejection.
             Err(error) if !error.is_transient() => return Ok(None),
-            Err(error) => tries.after(error).await?,
+            Err(error) => tries.wait_or_fail(error).await?,
         }
     }
 }
@@ -111,7 +111,7 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
     loop {
         match fetch().await {
             Ok(body) => return Ok(body),
-            Err(error) => tries.after(error).await?,
+            Err(error) => tries.wait_or_fail(error).await?,
         }
     }
 }
@@ -134,7 +134,7 @@ pub(super) async fn fetch_blob(
                 response
             }
             Err(error) => {
-                tries.after(error).await?;
+                tries.wait_or_fail(error).await?;
                 continue;
             }
         };
@@ -142,7 +142,7 @@ pub(super) async fn fetch_blob(
         writer = written;
         match result {
             Ok(()) => break writer.finish(),
-            Err(error) => tries.after(error).await?,
+            Err(error) => tries.wait_or_fail(error).await?,
         }
     };
     staged.check(what, &descriptor.digest, Some(descriptor.size))?;

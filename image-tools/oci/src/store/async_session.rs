@@ -31,7 +31,7 @@ impl AsyncSession {
     }
 
     /// Runs `work` with the session on a blocking thread.
-    pub(crate) async fn work<T, E>(
+    pub(crate) async fn run_blocking<T, E>(
         &self,
         work: impl FnOnce(&Session) -> Result<T, E> + Send + 'static,
     ) -> Result<T, E>
@@ -56,7 +56,7 @@ impl AsyncSession {
     }
 
     /// Waits for outstanding work, then removes uncommitted content.
-    pub(crate) async fn end(self) -> Result<(), Stopped> {
+    pub(crate) async fn close(self) -> Result<(), Stopped> {
         self.idle().await;
         blocking(move || {
             drop(self);

@@ -50,7 +50,7 @@ impl Store {
     }
 
     /// Creates the hard links from each layer of an image to files in its lower layers.
-    pub(super) fn link_below(&self, image: &Image) -> Result<(), StoreError> {
+    pub(super) fn link_lower_layers(&self, image: &Image) -> Result<(), StoreError> {
         for (above, layer) in image.layers.iter().enumerate() {
             let path = self.links_file(&layer.diff_id);
             let bytes = match std::fs::read(&path) {

@@ -315,7 +315,7 @@ impl Store {
     /// Adds images to the index durably, so that they survive a power failure.
     fn commit(&self, images: &[Image], objects: &[Object]) -> Result<(), StoreError> {
         for image in images {
-            self.link_below(image)?;
+            self.link_lower_layers(image)?;
         }
         let root = File::open(&self.root).map_err(failed("failed to open", &self.root))?;
         // Sync the whole file system once. Syncing thousands of files individually takes minutes on

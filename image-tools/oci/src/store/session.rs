@@ -93,7 +93,7 @@ impl Session {
 
     /// Returns the unpacked size of a layer if it already exists. The caller must hold the layer's
     /// claim and lock.
-    pub(crate) fn present_layer(&self, diff_id: &Digest) -> Option<u64> {
+    pub(crate) fn existing_layer_size(&self, diff_id: &Digest) -> Option<u64> {
         let dir = self.store.path(&Object::Layer(diff_id.clone()));
         if !dir.is_dir() {
             return None;

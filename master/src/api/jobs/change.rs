@@ -1,7 +1,7 @@
 //! Chronos endpoints that change jobs.
 
 use super::{as_chronos, find};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -22,7 +22,10 @@ const NATIVE_PREFIX: &str = "/v1/bramble/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
 /// `POST iso8601`. A job without a schedule runs once, immediately.
-pub(in crate::api) async fn put_scheduled(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn put_scheduled(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let put = async {
         let mut body = body::any_json(&call.headers, body).await?;
         let given = |key: &str| body.get(key).is_some_and(|value| !value.is_null());
@@ -38,7 +41,10 @@ pub(in crate::api) async fn put_scheduled(call: &Call, body: Body) -> Result<Rep
 }
 
 /// `POST dependency`.
-pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn put_dependent(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let put = async {
         let body = body::any_json(&call.headers, body).await?;
         let parents = body.get("parents").and_then(Value::as_array);
@@ -52,7 +58,7 @@ pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Rep
 }
 
 /// Creates or replaces a job.
-pub(super) async fn put(call: &Call, body: &Value) -> Result<(), ApiError> {
+pub(super) async fn put(call: &RequestContext, body: &Value) -> Result<(), ApiError> {
     let dialect = match &call.path {
         path if path.starts_with(CHRONOS2_PREFIX) => Dialect::Chronos2,
         path if path.starts_with(NATIVE_PREFIX) => Dialect::Native,
@@ -71,20 +77,20 @@ pub(super) async fn put(call: &Call, body: &Value) -> Result<(), ApiError> {
 }
 
 /// `DELETE job/{job}`.
-pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let removed = change::commit(call, Command::RemoveJob { name: JobName::new(name) }).await;
     as_chronos(removed.map(|_| reply::empty(DONE)))
 }
 
 /// `PUT job/{job}?arguments=`: runs the job immediately.
-pub(in crate::api) async fn run(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn run(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let run = start(call, name, call.query.get("arguments")).await;
     as_chronos(run.map(|_| reply::empty(DONE)))
 }
 
 /// Starts a job, optionally with other arguments, and returns the id of the run.
 pub(super) async fn start(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     arguments: Option<&str>,
 ) -> Result<InstanceId, ApiError> {
@@ -97,7 +103,7 @@ pub(super) async fn start(
 }
 
 /// `PUT job/success/{job}`: marks the job as successful so that its dependents can start.
-pub(in crate::api) async fn succeed(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn succeed(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let known = find(call, name).is_ok_and(|record| record.job.trigger != Trigger::Single);
     if known {
         let command = Command::SucceedJob { name: JobName::new(name) };
@@ -110,12 +116,16 @@ pub(in crate::api) async fn succeed(call: &Call, name: &str) -> Result<Reply, Ap
 }
 
 /// `DELETE task/kill/{job}`: stops all runs of a job.
-pub(in crate::api) async fn kill(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn kill(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     as_chronos(kill_runs(call, name, None).await.map(|()| reply::empty(DONE)))
 }
 
 /// Stops all runs of a job, or only the run `one`.
-pub(super) async fn kill_runs(call: &Call, name: &str, one: Option<&str>) -> Result<(), ApiError> {
+pub(super) async fn kill_runs(
+    call: &RequestContext,
+    name: &str,
+    one: Option<&str>,
+) -> Result<(), ApiError> {
     let record = find(call, name)?;
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let ids = state.runs_of(&record.job.name).into_iter().map(|run| run.id.clone());

@@ -1,7 +1,7 @@
 //! Read-only Chronos endpoints.
 
 use super::{activity, as_chronos, find, is_listed};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::JobRecord;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 const DEFAULT_SEARCH_LIMIT: usize = 10;
 
 /// `GET leader`.
-pub(in crate::api) fn leader(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn leader(call: &RequestContext) -> Result<Reply, ApiError> {
     match call.shared.is_leader() {
         true => {
             Ok(reply::json(StatusCode::OK, &json!({ "leader": call.shared.advertised_address() })))
@@ -23,26 +23,26 @@ pub(in crate::api) fn leader(call: &Call) -> Result<Reply, ApiError> {
     }
 }
 
-fn all(call: &Call) -> Vec<Arc<JobRecord>> {
+fn all(call: &RequestContext) -> Vec<Arc<JobRecord>> {
     call.api()
         .store
         .read(|state| state.jobs.values().filter(|one| is_listed(one)).cloned().collect())
 }
 
 /// `GET jobs`.
-pub(in crate::api) fn list(call: &Call) -> Reply {
+pub(in crate::api) fn list(call: &RequestContext) -> Reply {
     let jobs: Vec<JobView> = all(call).iter().map(|record| JobView::of(record)).collect();
     reply::json(StatusCode::OK, &jobs)
 }
 
 /// `GET job/{job}`.
-pub(in crate::api) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let found = find(call, name).map(|record| JobView::of(&record));
     as_chronos(found.map(|job| reply::json(StatusCode::OK, &job)))
 }
 
 /// `GET jobs/search?name=&command=&any=&limit=&offset=`: case-insensitive substring search.
-pub(in crate::api) fn search(call: &Call) -> Reply {
+pub(in crate::api) fn search(call: &RequestContext) -> Reply {
     let part =
         |key: &str| call.query.get(key).map(str::to_lowercase).filter(|text| !text.is_empty());
     let (name, command, any) = (part("name"), part("command"), part("any"));
@@ -67,7 +67,7 @@ pub(in crate::api) fn search(call: &Call) -> Reply {
 }
 
 /// `GET jobs/summary`.
-pub(in crate::api) fn summary(call: &Call) -> Reply {
+pub(in crate::api) fn summary(call: &RequestContext) -> Reply {
     let jobs: Vec<SummaryView> = call.api().store.read(|state| {
         let listed = state.jobs.iter().filter(|(_, record)| is_listed(record));
         listed

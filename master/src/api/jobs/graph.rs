@@ -1,7 +1,7 @@
 //! Renders the job dependency graph as text.
 
 use super::{activity, is_listed};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::transport::accept::TEXT;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{JobName, State, Trigger};
@@ -23,7 +23,7 @@ fn links(state: &State) -> Vec<(&JobName, &JobName)> {
 }
 
 /// `GET graph/dot`, for Graphviz.
-pub(in crate::api) fn dot(call: &Call) -> Reply {
+pub(in crate::api) fn dot(call: &RequestContext) -> Reply {
     let text = call.api().store.read(|state| {
         let listed = state.jobs.iter().filter(|(_, record)| is_listed(record));
         let numbers: BTreeMap<&JobName, usize> = listed.map(|(name, _)| name).zip(1..).collect();
@@ -42,7 +42,7 @@ pub(in crate::api) fn dot(call: &Call) -> Reply {
 }
 
 /// `GET graph/csv`.
-pub(in crate::api) fn csv(call: &Call) -> Reply {
+pub(in crate::api) fn csv(call: &RequestContext) -> Reply {
     let text = call.api().store.read(|state| {
         let mut text = String::new();
         for (name, record) in state.jobs.iter().filter(|(_, record)| is_listed(record)) {

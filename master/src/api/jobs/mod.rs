@@ -16,7 +16,7 @@ pub(super) use native::{
 pub(super) use report::{end as report_end, progress};
 pub(super) use stats::{percentile, stat};
 
-use super::call::Call;
+use super::call::RequestContext;
 use super::error::ApiError;
 use super::transport::reply::{self, Reply};
 use bramble_core::model::{Instance, JobName, JobRecord, State, TaskState, Trigger};
@@ -70,7 +70,7 @@ fn join_errors(details: &[FieldError]) -> String {
 }
 
 /// Looks up a job by name.
-fn find(call: &Call, name: &str) -> Result<Arc<JobRecord>, ApiError> {
+fn find(call: &RequestContext, name: &str) -> Result<Arc<JobRecord>, ApiError> {
     let name = JobName::new(name);
     let found = call.api().store.read(|state| state.jobs.get(&name).cloned());
     found.ok_or(ApiError::JobUnknown(name))

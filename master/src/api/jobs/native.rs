@@ -1,7 +1,7 @@
 //! Native job endpoints: jobs with their runs, and one-off runs.
 
 use super::{change, count_runs, stage};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change as log;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -29,7 +29,7 @@ use uuid::Uuid;
 const NAME_CHARS_MAX: usize = 40;
 
 /// `GET /v1/bramble/jobs`.
-pub(in crate::api) fn list(call: &Call) -> Reply {
+pub(in crate::api) fn list(call: &RequestContext) -> Reply {
     let jobs: Vec<JobSummary> = call
         .api()
         .store
@@ -38,7 +38,7 @@ pub(in crate::api) fn list(call: &Call) -> Reply {
 }
 
 /// `GET /v1/bramble/jobs/{job}`.
-pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let name = JobName::new(name);
     let (offers, now) = (call.api().offers.current(), call.api().store.now());
     let found = call.api().store.read(|state| details(state, &name, &offers, now));
@@ -145,7 +145,11 @@ fn past(run: &PastRun) -> RunView {
 
 /// `PUT /v1/bramble/jobs/{job}?create=&dryRun=`: creates or replaces a job of any kind from Chronos
 /// JSON. With `create`, fails if the job exists.
-pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn put(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let mut body = body::any_json(&call.headers, body).await?;
     if let Some(job) = body.as_object_mut() {
         let own = job.entry("name").or_insert_with(|| name.into());
@@ -171,7 +175,11 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
 }
 
 /// `PATCH /v1/bramble/jobs/{job}`: disables or enables a job, and changes nothing else.
-pub(in crate::api) async fn patch(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn patch(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let only = body.as_object().filter(|fields| fields.len() == 1);
     let disabled = only.and_then(|fields| fields.get("disabled")?.as_bool());
@@ -190,26 +198,26 @@ pub(in crate::api) async fn patch(call: &Call, name: &str, body: Body) -> Result
 }
 
 /// `DELETE /v1/bramble/jobs/{job}`.
-pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     log::commit(call, Command::RemoveJob { name: JobName::new(name) }).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `POST /v1/bramble/jobs/{job}/runs?arguments=`.
-pub(in crate::api) async fn run(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn run(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let run = change::start(call, name, call.query.get("arguments")).await?;
     let started = RunStarted { job: name.into(), run: run.0 };
     Ok(reply::json(StatusCode::CREATED, &started))
 }
 
 /// `DELETE /v1/bramble/jobs/{job}/runs?run=`: stops one run, or all runs if `run` is omitted.
-pub(in crate::api) async fn kill(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn kill(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     change::kill_runs(call, name, call.query.get("run")).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `POST /v1/bramble/runs`: runs the app definition in the body once.
-pub(in crate::api) async fn run_once(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let body = call.definition(body::any_json(&call.headers, body).await?);
     let (mut app, errors) = checked(&body, call.api().store.now());
     if !errors.is_empty() {

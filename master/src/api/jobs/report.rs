@@ -1,7 +1,7 @@
 //! Endpoints through which runs report progress and the completion of asynchronous work.
 
 use super::as_chronos;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -16,7 +16,7 @@ use std::str::FromStr;
 
 /// `POST job/{job}/task/{id}/progress`.
 pub(in crate::api) async fn progress(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     task: &str,
     body: Body,
@@ -27,7 +27,11 @@ pub(in crate::api) async fn progress(
 }
 
 /// `PUT task/{id}`.
-pub(in crate::api) async fn end(call: &Call, task: &str, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn end(
+    call: &RequestContext,
+    task: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let code = number(call, body, "statusCode", "must be an integer (0 for success)").await;
     let has_it = |name: &&JobName| task.starts_with(&InstanceId::prefix(&name.path()));
     let name = call.api().store.read(|state| state.jobs.keys().rfind(has_it).cloned());
@@ -38,7 +42,7 @@ pub(in crate::api) async fn end(call: &Call, task: &str, body: Body) -> Result<R
 
 /// Parses a numeric field of the body, which may also be a string.
 async fn number<T: FromStr>(
-    call: &Call,
+    call: &RequestContext,
     body: Body,
     field: &str,
     expected: &str,
@@ -52,7 +56,7 @@ async fn number<T: FromStr>(
 }
 
 async fn commit(
-    call: &Call,
+    call: &RequestContext,
     name: JobName,
     task: &str,
     report: Result<RunReport, ApiError>,

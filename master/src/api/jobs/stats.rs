@@ -1,7 +1,7 @@
 //! Run duration statistics.
 
 use super::{as_chronos, find, is_listed};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{Instance, JobRecord, Outcome, PastRun, Time};
@@ -30,7 +30,7 @@ fn mean(sorted: &[u64]) -> f64 {
 }
 
 /// `GET job/stat/{job}`: run duration statistics in milliseconds, and the recent run history.
-pub(in crate::api) fn stat(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) fn stat(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     as_chronos(find(call, name).map(|record| {
         let taken = durations(&record);
         let histogram = json!({
@@ -94,7 +94,7 @@ fn us_date_time(time: Time) -> String {
 }
 
 /// `GET stats/{percentile}`: each job's run duration in seconds, longest first.
-pub(in crate::api) fn percentile(call: &Call, which: &str) -> Reply {
+pub(in crate::api) fn percentile(call: &RequestContext, which: &str) -> Reply {
     let number = which.strip_suffix("thPercentile").and_then(|number| number.parse::<f64>().ok());
     let part = match which {
         "median" => Some(0.5),

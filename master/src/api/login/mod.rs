@@ -19,7 +19,7 @@ use super::error::ApiError;
 use super::transport::query::Query;
 use super::transport::reply::Reply;
 use super::{endpoint, relay};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::store::Store;
 use bramble_core::model::{Permissions, State, Time};
 use bramble_protocol::native::WhoAmI;
@@ -51,7 +51,7 @@ pub(crate) enum Principal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) name: String,
-    pub(crate) rights: Permissions,
+    pub(crate) permissions: Permissions,
 }
 
 /// Authentication state shared by all requests.
@@ -146,7 +146,7 @@ pub(crate) async fn authenticate_forwarded(
 
 /// Returns whether the request carries a valid token of this user. The forwarding node's claim
 /// alone is not enough.
-pub(crate) fn has_token_of(call: &Call, name: &str) -> bool {
+pub(crate) fn has_token_of(call: &RequestContext, name: &str) -> bool {
     let store = &call.shared.api.store;
     match Credentials::of(&call.headers) {
         Some(Credentials::Token(token)) => passwords::token_belongs_to(store, &token, name),
@@ -176,7 +176,10 @@ impl Authentication {
 ///
 /// # Errors
 /// The request's token has since been revoked.
-pub(crate) fn authentication(call: &Call, login: &Login) -> Result<Authentication, ApiError> {
+pub(crate) fn authentication(
+    call: &RequestContext,
+    login: &Login,
+) -> Result<Authentication, ApiError> {
     kind_of(&call.shared, login, Credentials::of(&call.headers))
 }
 
@@ -269,15 +272,18 @@ pub(crate) async fn verify_submitted(
 
 fn login(state: &State, name: &str) -> Option<Arc<Login>> {
     let rights = state.users.get(name)?.rights.clone();
-    Some(Arc::new(Login { name: name.to_string(), rights }))
+    Some(Arc::new(Login { name: name.to_string(), permissions: rights }))
 }
 
 /// Asks a master to authenticate a request that this node cannot verify.
 ///
 /// # Errors
 /// No master is reachable, or the credentials are invalid.
-pub(crate) async fn verify_on_master(call: &Call) -> Result<Principal, ApiError> {
-    let question = Call { aim: call.aim, ..whoami_request(&call.shared, call.peer, &call.headers) };
+pub(crate) async fn verify_on_master(call: &RequestContext) -> Result<Principal, ApiError> {
+    let question = RequestContext {
+        forward_target: call.forward_target,
+        ..whoami_request(&call.shared, call.peer, &call.headers)
+    };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
     identity(route_boxed(whoami()?, &question, content).await?).await
 }
@@ -286,7 +292,7 @@ pub(crate) async fn verify_on_master(call: &Call) -> Result<Principal, ApiError>
 /// recursively.
 fn route_boxed(
     target: RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     content: Content,
 ) -> BoxFuture<'_, Result<Reply, ApiError>> {
     Box::pin(relay::route_request(target, call, content))
@@ -297,14 +303,14 @@ fn whoami() -> Result<RouteMatch, ApiError> {
 }
 
 /// Builds a `whoami` request with a client's credentials for a master to verify.
-fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
+fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> RequestContext {
     let uri = Uri::from_static(WHOAMI_PATH);
-    Call {
+    RequestContext {
         shared: shared.clone(),
         api_override: None,
         peer,
-        who: Principal::Unverified,
-        aim: None,
+        principal: Principal::Unverified,
+        forward_target: None,
         method: Method::GET,
         headers: credentials::credential_headers(headers),
         query: Query::of(&uri),
@@ -327,7 +333,7 @@ async fn identity(answer: Reply) -> Result<Principal, ApiError> {
     let who = serde_json::from_slice(&body).ok().filter(|_| answers);
     let WhoAmI { user, rights } = who.ok_or(ApiError::InvalidCredentials)?;
     Ok(match user {
-        Some(name) => Principal::User(Arc::new(Login { name, rights })),
+        Some(name) => Principal::User(Arc::new(Login { name, permissions: rights })),
         None => Principal::Trusted,
     })
 }

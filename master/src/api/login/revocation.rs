@@ -2,7 +2,7 @@
 
 use super::credentials::Credentials;
 use super::{Login, Principal, verify_on_master};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::Reply;
 use axum::body::{Body, HttpBody};
@@ -27,13 +27,13 @@ const GRACE: Duration = Duration::from_secs(1);
 pub(crate) struct Access {
     /// Cancelled when access is revoked or the node shuts down. Upgraded connections must hold this
     /// `Access` and close when the token is cancelled.
-    pub(crate) ended: CancellationToken,
+    pub(crate) revoked: CancellationToken,
     watcher: Arc<OnceLock<AbortOnDropHandle<()>>>,
 }
 
 impl Access {
     pub(crate) fn new(shutdown: &CancellationToken) -> Self {
-        Self { ended: shutdown.child_token(), watcher: Arc::default() }
+        Self { revoked: shutdown.child_token(), watcher: Arc::default() }
     }
 
     /// Keeps the checks running until the response body has been sent.
@@ -46,13 +46,17 @@ impl Access {
 }
 
 /// Starts periodic access checks if the request belongs to a user.
-pub(crate) fn watch(call: &Call) {
-    let Principal::User(login) = call.who.clone() else { return };
+pub(crate) fn watch(call: &RequestContext) {
+    let Principal::User(login) = call.principal.clone() else { return };
     let (access, hangup) = (call.access.clone(), call.hangup.clone());
-    let ended = access.ended.clone();
+    let ended = access.revoked.clone();
     // The watcher must not keep itself alive.
-    let call = Call { access: Access::default(), who: Principal::Unverified, ..call.clone() };
-    let proof = call.shared.api.store.read(|state| Proof::of(state, &login, &call));
+    let call = RequestContext {
+        access: Access::default(),
+        principal: Principal::Unverified,
+        ..call.clone()
+    };
+    let proof = call.shared.api.store.read(|state| CredentialHash::of(state, &login, &call));
     let watcher = async move {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -72,42 +76,44 @@ pub(crate) fn watch(call: &Call) {
     access.watcher.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watcher)));
 }
 
-async fn is_granted(call: &Call, login: &Login, proof: &Proof) -> bool {
+async fn is_granted(call: &RequestContext, login: &Login, proof: &CredentialHash) -> bool {
     let api = &call.shared.api;
     if api.has_state {
         let now = api.store.now();
         return api.store.read(|state| proof.holds(state, login, now));
     }
     match verify_on_master(call).await {
-        Ok(who) => who.user().is_some_and(|now| covers(&now.rights, &login.rights)),
+        Ok(who) => who.user().is_some_and(|now| covers(&now.permissions, &login.permissions)),
         // Nothing can be revoked while no master responds.
         Err(error) => !matches!(error, ApiError::InvalidCredentials),
     }
 }
 
 /// The stored hash of the credential that a request was admitted with.
-enum Proof {
+enum CredentialHash {
     Password(Option<String>),
     Token(String),
 }
 
-impl Proof {
-    fn of(state: &State, login: &Login, call: &Call) -> Self {
+impl CredentialHash {
+    fn of(state: &State, login: &Login, call: &RequestContext) -> Self {
         match Credentials::of(&call.headers).and_then(|credentials| credentials.token_hash()) {
-            Some(hash) => Proof::Token(hash),
-            None => Proof::Password(state.users.get(&login.name).and_then(|u| u.password.clone())),
+            Some(hash) => CredentialHash::Token(hash),
+            None => CredentialHash::Password(
+                state.users.get(&login.name).and_then(|u| u.password.clone()),
+            ),
         }
     }
 
     fn holds(&self, state: &State, login: &Login, now: Time) -> bool {
         let Some(user) = state.users.get(&login.name) else { return false };
         let valid = match self {
-            Proof::Password(hash) => user.password == *hash,
-            Proof::Token(hash) => {
+            CredentialHash::Password(hash) => user.password == *hash,
+            CredentialHash::Token(hash) => {
                 user.tokens.values().any(|token| token.sha256 == *hash && token.is_valid_at(now))
             }
         };
-        valid && covers(&user.rights, &login.rights)
+        valid && covers(&user.rights, &login.permissions)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Shared, token_hash};
 use crate::api::access::Peer;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use bramble_core::command::Command;
@@ -21,7 +21,7 @@ const CODE_LENGTH: usize = 8;
 ///
 /// # Errors
 /// The cluster already has users, or cannot store the code.
-pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
+pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     let api = call.api();
     let _one = call.shared.logins.editing.lock().await;
     if !api.store.read(|state| state.users.is_empty()) {
@@ -79,7 +79,7 @@ pub(crate) fn check(shared: &Shared, peer: Peer, typed: &str) -> Result<(), ApiE
 ///
 /// # Errors
 /// The change was not committed.
-pub(crate) async fn delete_code(call: &Call) -> Result<(), ApiError> {
+pub(crate) async fn delete_code(call: &RequestContext) -> Result<(), ApiError> {
     let name = FIRST_USER_CODE.to_string();
     change::commit(call, Command::RemoveSecret { name }).await.map(drop)
 }

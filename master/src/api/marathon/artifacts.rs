@@ -3,7 +3,7 @@
 //! This module only handles HTTP and multipart; `crate::artifacts` stores the files and limits
 //! their size.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
@@ -20,12 +20,16 @@ use tokio_util::io::ReaderStream;
 /// Maximum size of a multipart body in bytes, excluding the file.
 const OVERHEAD_BYTES_MAX: u64 = 64 * 1024;
 
-fn store(call: &Call) -> Result<&Arc<Artifacts>, ApiError> {
+fn store(call: &RequestContext) -> Result<&Arc<Artifacts>, ApiError> {
     call.shared.artifacts.as_ref().ok_or(ApiError::NoArtifactStore)
 }
 
 /// `POST /v2/artifacts`, and `POST` or `PUT` with a path: stores the multipart field `file`.
-pub(crate) async fn put(call: &Call, path: String, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(
+    call: &RequestContext,
+    path: String,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let store = store(call)?;
     let kind = call.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let boundary = multer::parse_boundary(kind.unwrap_or_default()).map_err(multipart)?;
@@ -83,7 +87,7 @@ fn chunk_stream(
 }
 
 /// Returns the artifact's URL, with the host name that the client used to reach this node.
-fn location(call: &Call, path: &ArtifactPath) -> String {
+fn location(call: &RequestContext, path: &ArtifactPath) -> String {
     let mut url = format!("http://{}/v2/artifacts/", call.host());
     for byte in path.as_str().bytes() {
         match byte {
@@ -97,7 +101,7 @@ fn location(call: &Call, path: &ArtifactPath) -> String {
 }
 
 /// `GET /v2/artifacts/{path}`.
-pub(crate) async fn get(call: &Call, path: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn get(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
     let store = store(call)?;
     let streams = call.shared.streams.clone();
     let permit = streams.try_acquire_owned().map_err(|_| ApiError::TooManyStreams)?;
@@ -114,7 +118,7 @@ pub(crate) async fn get(call: &Call, path: &str) -> Result<Reply, ApiError> {
 }
 
 /// `DELETE /v2/artifacts/{path}`.
-pub(crate) async fn delete(call: &Call, path: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
     let (store, path) = (store(call)?.clone(), ArtifactPath::parse(path)?);
     let removed = tokio::task::spawn_blocking(move || store.remove(&path)).await;
     removed.map_err(|error| crate::artifacts::ArtifactError::Io {

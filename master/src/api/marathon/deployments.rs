@@ -1,6 +1,6 @@
 //! `/v2/deployments` (Marathon's contract, section 2.4).
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -10,7 +10,7 @@ use bramble_protocol::rest::deployment;
 use bramble_protocol::rest::probing::{ReadinessCheckResultJson, readiness_results};
 use http::StatusCode;
 
-pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
         let readiness = |app_id: &AppId| readiness_of_new_tasks(state, app_id);
         let mut running: Vec<_> = state.deployments.values().collect();
@@ -29,7 +29,7 @@ fn readiness_of_new_tasks(state: &State, app_id: &AppId) -> Vec<ReadinessCheckRe
 }
 
 /// Rolls back a deployment. With `force=true`, cancels it without a rollback.
-pub(crate) async fn delete(call: &Call, id: String) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     if call.query.flag("force", false) {
         change::commit(call, Command::CancelDeployment { id }).await?;

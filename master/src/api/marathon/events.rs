@@ -3,7 +3,7 @@
 //! This module only handles frames and subscriptions; `crate::events` decides which events are
 //! sent, and in which order.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::limits::EVENTS_KEEPALIVE_INTERVAL;
@@ -24,13 +24,13 @@ const EVENT_STREAM: &str = "text/event-stream";
 /// `GET /v2/events`.
 ///
 /// Any master can serve it: events are derived from the log, which all masters apply.
-pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
     if call.method != Method::GET || !accepts_event_stream(call) {
         return Err(ApiError::MethodNotAllowed);
     }
     let wanted = EventFilter {
         types: call.query.all("event_type").map(str::to_string).collect(),
-        own: call.query.flag("own", false),
+        include_native: call.query.flag("own", false),
     };
     let format = match call.query.get("plan-format") {
         Some("light") => PlanFormat::Light,
@@ -48,7 +48,7 @@ pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Returns whether the client explicitly accepts an event stream; `*/*` is not enough.
-fn accepts_event_stream(call: &Call) -> bool {
+fn accepts_event_stream(call: &RequestContext) -> bool {
     let named = |value: &str| value.to_ascii_lowercase().contains(EVENT_STREAM);
     call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(named)
 }
@@ -74,13 +74,13 @@ async fn next(mut feed: Feed) -> Option<(Result<Bytes, io::Error>, Feed)> {
 }
 
 /// `GET /v2/eventSubscriptions`.
-pub(crate) fn subscriptions(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn subscriptions(call: &RequestContext) -> Result<Reply, ApiError> {
     let urls = call.api().store.read(|state| state.callbacks.clone());
     Ok(reply::json(StatusCode::OK, &json!({ "callbackUrls": urls })))
 }
 
 /// `POST /v2/eventSubscriptions?callbackUrl=`.
-pub(crate) async fn subscribe(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) async fn subscribe(call: &RequestContext) -> Result<Reply, ApiError> {
     let url = callback_url(call);
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::AddCallback { url: url.clone() }).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn subscribe(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `DELETE /v2/eventSubscriptions?callbackUrl=`. Also succeeds if the URL is not subscribed.
-pub(crate) async fn unsubscribe(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) async fn unsubscribe(call: &RequestContext) -> Result<Reply, ApiError> {
     let url = callback_url(call);
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::RemoveCallback { url: url.clone() }).await?;
@@ -97,12 +97,12 @@ pub(crate) async fn unsubscribe(call: &Call) -> Result<Reply, ApiError> {
     Ok(publish_and_respond(call, EventBody::Unsubscribe { client_ip, callback_url: url }))
 }
 
-fn callback_url(call: &Call) -> String {
+fn callback_url(call: &RequestContext) -> String {
     call.query.get("callbackUrl").unwrap_or_default().to_string()
 }
 
 /// Publishes an event and returns it as the response.
-fn publish_and_respond(call: &Call, body: EventBody) -> Reply {
+fn publish_and_respond(call: &RequestContext, body: EventBody) -> Reply {
     let answer = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
     call.api().events.publish(body);
     answer

@@ -1,6 +1,6 @@
 //! `/logging` (Marathon's contract, section 2.6): this process's log levels.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
@@ -23,7 +23,7 @@ struct Change {
     duration_seconds: Option<u32>,
 }
 
-pub(crate) fn list(call: &Call) -> Reply {
+pub(crate) fn list(call: &RequestContext) -> Reply {
     let all = call.api().levels.all();
     let all: BTreeMap<String, &str> =
         all.into_iter().map(|(logger, level)| (logger, level.as_str())).collect();
@@ -34,7 +34,7 @@ pub(crate) fn list(call: &Call) -> Reply {
 ///
 /// If that level is compiled out of this build, a header reports it, because the body has only
 /// Marathon's keys.
-pub(crate) async fn set(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn set(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let change = read(&body::json(&call.headers, body).await?)?;
     let level = LogLevel::parse(change.level).unwrap_or(LogLevel::Info);
     let lasting = change.duration_seconds.map(|seconds| Duration::from_secs(seconds.into()));

@@ -1,7 +1,7 @@
 //! Read-only emulation of the Mesos master and mesos-dns APIs, for tools that discover nodes and
 //! tasks (dcos, mesos-dns clients, dashboards). bramble reports one framework, Marathon.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::native::LiveAgents;
 use crate::api::transport::reply::{self, Reply};
@@ -50,7 +50,7 @@ struct Master {
 }
 
 /// Serves a Mesos master endpoint.
-pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let asked = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
     let live = LiveAgents::of(call);
     let (masters, address) = (masters(call), call.shared.advertised_address());
@@ -72,7 +72,7 @@ pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
             }),
             MasterEndpoint::Tasks => {
                 let mut all = view.tasks();
-                all.extend(view.ended());
+                all.extend(view.completed_tasks());
                 json!({ "tasks": all })
             }
         }
@@ -81,7 +81,7 @@ pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
 }
 
 /// Serves a mesos-dns endpoint below `/v1`. As in mesos-dns, an unknown name yields an empty entry.
-pub(crate) fn dns(call: &Call, kind: &str, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn dns(call: &RequestContext, kind: &str, name: &str) -> Result<Reply, ApiError> {
     let name = name.trim_end_matches('.');
     let host = format!("{name}.");
     Ok(reply::json(
@@ -122,7 +122,7 @@ fn or_empty(found: Vec<Value>, empty: Value) -> Value {
 
 /// Resolves a name. The master that the client contacted is listed at the address that the client
 /// used.
-fn addresses(call: &Call, name: &str) -> Vec<String> {
+fn addresses(call: &RequestContext, name: &str) -> Vec<String> {
     match name {
         "master.mesos" => masters(call).into_iter().map(|master| master.ip).collect(),
         "leader.mesos" | "marathon.mesos" => vec![leader(&masters(call)).to_string()],
@@ -134,7 +134,7 @@ fn addresses(call: &Call, name: &str) -> Vec<String> {
 }
 
 /// Returns the DNS names as the nodes' gateways resolve them.
-fn names(call: &Call) -> DnsRecords {
+fn names(call: &RequestContext) -> DnsRecords {
     let now = call.api().store.now();
     call.api().store.read(|state| {
         let agents = state.agents.values().filter_map(|agent| {
@@ -168,7 +168,7 @@ fn leader(masters: &[Master]) -> &str {
 /// Returns the masters and their addresses. A master that is also an agent is listed at its agent's
 /// address. Other masters are listed at the address that the leader sees, and the leader itself at
 /// the address that the client used.
-fn masters(call: &Call) -> Vec<Master> {
+fn masters(call: &RequestContext) -> Vec<Master> {
     let own = &call.api().node_id;
     let views = call.api().store.read(|state| {
         call.api().roster.as_ref().map(|roster| roster.views(state)).unwrap_or_default()
@@ -208,7 +208,7 @@ fn host_of(address: &str) -> String {
 }
 
 struct View<'a> {
-    call: &'a Call,
+    call: &'a RequestContext,
     state: &'a State,
     offers: &'a [Offer],
     /// `HOST:PORT` of this API.
@@ -321,7 +321,7 @@ impl View<'_> {
         if with_tasks {
             let lists = json!({
                 "tasks": self.tasks(),
-                "completed_tasks": self.ended(),
+                "completed_tasks": self.completed_tasks(),
                 "unreachable_tasks": [],
                 "executors": [],
                 "offers": [],
@@ -378,16 +378,16 @@ impl View<'_> {
         }))
     }
 
-    fn ended(&self) -> Vec<Value> {
+    fn completed_tasks(&self) -> Vec<Value> {
         let all = self
             .state
             .apps
             .values()
             .flat_map(|record| record.ends.iter().map(move |end| (record, end)));
-        all.map(|(record, end)| self.end(record, end)).collect()
+        all.map(|(record, end)| self.completed_task(record, end)).collect()
     }
 
-    fn end(&self, record: &AppRecord, end: &TaskExit) -> Value {
+    fn completed_task(&self, record: &AppRecord, end: &TaskExit) -> Value {
         json!({
             "id": end.task_id.as_str(),
             "name": record.app.id.task_name(),

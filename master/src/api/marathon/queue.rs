@@ -1,6 +1,6 @@
 //! `/v2/queue` (Marathon's contract, section 2.5): apps with pending instances, and the reasons.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -10,12 +10,12 @@ use bramble_core::model::{
     ADVERTISED_HOST_ATTRIBUTE, AppId, AppRecord, BYTES_PER_MIB, Offer, ROLE_ANY, State, Time,
 };
 use bramble_core::scheduler::Reason;
-use bramble_protocol::rest::queue::{self as rest, Waiting};
+use bramble_protocol::rest::queue::{self as rest, QueuedApp};
 use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
     let now = call.api().store.now();
     let view = call.api().queue.as_ref();
@@ -32,11 +32,11 @@ fn waiting<'a>(
     view: &dyn AppDiagnostics,
     now: Time,
     offers: bool,
-) -> Option<Waiting<'a>> {
+) -> Option<QueuedApp<'a>> {
     let own = || state.instances_of(&record.app.id);
     let since = own().filter(|i| i.is_waiting()).map(|i| i.since).min()?;
     let entry = view.refusals(&record.app.id).unwrap_or_default();
-    Some(Waiting {
+    Some(QueuedApp {
         app: &record.app,
         count: own().filter(|i| i.is_waiting()).count() as u32,
         since,
@@ -95,7 +95,7 @@ fn offer_json(offer: &Offer) -> Value {
 }
 
 /// `DELETE /v2/queue/{id}/delay`: resets the backoff delay so that the app launches immediately.
-pub(crate) async fn reset_delay(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn reset_delay(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
     let queued = call.api().store.read(|state| state.instances_of(&id).any(|i| i.is_waiting()));
     if !queued {
         return Err(ApiError::NotQueued(id));

@@ -1,6 +1,6 @@
 //! Info, leader, ping, settings, plugins (Marathon's contract, section 2.6).
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::accept::{self, HTML, JSON, TEXT};
 use crate::api::transport::reply::{self, Reply};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 /// Responds with `pong` as text, JSON or HTML. The body is empty if the client accepts none of
 /// these.
-pub(crate) fn ping(call: &Call) -> Reply {
+pub(crate) fn ping(call: &RequestContext) -> Reply {
     match accept::negotiate(&call.headers, &[TEXT, JSON, HTML]) {
         Some(JSON) => reply::typed(StatusCode::OK, JSON, "\"pong\""),
         Some(form) => reply::typed(StatusCode::OK, if form == HTML { HTML } else { TEXT }, "pong"),
@@ -20,7 +20,7 @@ pub(crate) fn ping(call: &Call) -> Reply {
     }
 }
 
-pub(crate) fn leader(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn leader(call: &RequestContext) -> Result<Reply, ApiError> {
     if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
@@ -28,7 +28,7 @@ pub(crate) fn leader(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Steps down as leader shortly after responding.
-pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn step_down(call: &RequestContext) -> Result<Reply, ApiError> {
     if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
@@ -43,7 +43,7 @@ pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Responds with every setting of this node and its source.
-pub(crate) fn config(call: &Call) -> Reply {
+pub(crate) fn config(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &call.shared.settings)
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn plugin(id: &str) -> Result<Reply, ApiError> {
     Err(ApiError::PluginUnknown(id.into()))
 }
 
-pub(crate) fn info(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn info(call: &RequestContext) -> Result<Reply, ApiError> {
     let shared = &call.shared;
     let elected = shared.is_leader();
     let address = shared.advertised_address();

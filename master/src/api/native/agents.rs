@@ -1,6 +1,6 @@
 //! Agents: their total and free resources, and their user-defined settings.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::marathon::tasks::active;
@@ -21,14 +21,14 @@ const NAME_BYTES_MAX: usize = 255;
 const VALUE_BYTES_MAX: usize = 1024;
 
 /// `GET agents`.
-pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
     let answer = call.api().store.read(|state| views(state, &live));
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
 /// `GET agents/{agent}`.
-pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
     let answer = call.api().store.read(|state| {
         let agent = find(state, name)?;
@@ -38,7 +38,11 @@ pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
 }
 
 /// `PATCH agents/{agent}`: changes attributes and roles, and responds with the updated agent.
-pub(in crate::api) async fn change(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn change(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     let bytes = body::read(&call.headers, body).await?;
     let patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {
@@ -114,7 +118,7 @@ pub(in crate::api) struct LiveAgents {
 }
 
 impl LiveAgents {
-    pub fn of(call: &Call) -> Self {
+    pub fn of(call: &RequestContext) -> Self {
         let api = call.api();
         Self { connected: api.streams.connected(), offers: api.offers.current() }
     }

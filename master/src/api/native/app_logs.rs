@@ -2,7 +2,7 @@
 //! instance.
 
 use super::{open, stream_permit};
-use crate::api::call::{Call, Shared};
+use crate::api::call::{RequestContext, Shared};
 use crate::api::error::ApiError;
 use crate::api::limits::RELAY_BYTES;
 use crate::api::transport::reply::{self, Reply};
@@ -34,7 +34,7 @@ struct Source {
 }
 
 /// `GET logs/{app}?follow=&tail=`: standard output and standard error.
-pub(in crate::api) fn logs_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
     }

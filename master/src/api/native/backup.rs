@@ -1,6 +1,6 @@
 //! Exports the cluster's data and keys for `bramble backup`.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use crate::backup;
@@ -11,23 +11,26 @@ use http::StatusCode;
 const PASSPHRASE_MIN: usize = 8;
 
 /// `GET backup`. The response contains every key unencrypted; the client encrypts it.
-pub(in crate::api) async fn backup(call: &Call) -> Result<Reply, ApiError> {
-    Ok(reply::typed(StatusCode::OK, "application/octet-stream", make(call, None).await?))
+pub(in crate::api) async fn backup(call: &RequestContext) -> Result<Reply, ApiError> {
+    Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
 }
 
 /// Creates a backup that is encrypted with `passphrase`.
 ///
 /// # Errors
 /// The passphrase is too short, or the backup failed.
-pub(in crate::api) async fn seal(call: &Call, passphrase: &str) -> Result<Vec<u8>, ApiError> {
+pub(in crate::api) async fn encrypted_backup(
+    call: &RequestContext,
+    passphrase: &str,
+) -> Result<Vec<u8>, ApiError> {
     if passphrase.chars().count() < PASSPHRASE_MIN {
         let text = format!("the passphrase must have at least {PASSPHRASE_MIN} characters");
         return Err(ApiError::Argument(text));
     }
-    make(call, Some(Secret::new(passphrase.as_bytes().to_vec()))).await
+    create(call, Some(Secret::new(passphrase.as_bytes().to_vec()))).await
 }
 
-async fn make(call: &Call, passphrase: Option<Secret>) -> Result<Vec<u8>, ApiError> {
+async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec<u8>, ApiError> {
     let source = call.api().backup.clone();
     // Encoding a large state takes a while.
     let made = move || {

@@ -1,13 +1,13 @@
 //! The HTTPS certificates that gateways serve.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_protocol::native::HostCertificates;
 use http::StatusCode;
 
 /// `GET certificates`.
-pub(in crate::api) fn certificates(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
     let present = call.api().certificates.as_ref().map(|present| present());
     let answer = HostCertificates { certificates: present.unwrap_or_default() };
     Ok(reply::json(StatusCode::OK, &answer))

@@ -1,8 +1,8 @@
 //! `/v1/bramble/deployments`: rollout progress, and promoting or withdrawing canary and blue/green
 //! deployments.
 
-use crate::api::call::Call;
-use crate::api::change::{self, Started};
+use crate::api::call::RequestContext;
+use crate::api::change::{self, StartedDeployment};
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::command::Command;
@@ -12,25 +12,25 @@ use bramble_protocol::native::{DeploymentView, InstanceSetView, RollbackView, Ro
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
-pub(in crate::api) fn deployments(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn deployments(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<DeploymentView> =
         call.api().store.read(|state| state.deployments.values().map(|d| view(d, state)).collect());
     Ok(reply::json(StatusCode::OK, &all))
 }
 
 /// Promotes a canary or blue/green deployment, so that the new versions replace the old ones.
-pub(in crate::api) async fn promote(call: &Call, id: String) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn promote(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     let version = call.api().store.read(|state| state.deployments.get(&id).map(|d| d.version));
     let version = version.ok_or_else(|| ApiError::DeploymentUnknown(id.clone()))?;
     change::commit(call, Command::Promote { id: id.clone() }).await?;
     tracing::info!(deployment_id = %id, "deployment promoted");
-    Ok(change::result(StatusCode::OK, &Started { id, version }))
+    Ok(change::result(StatusCode::OK, &StartedDeployment { id, version }))
 }
 
 /// Withdraws a canary or blue/green deployment and keeps the old versions. Responds with the
 /// rollback deployment.
-pub(in crate::api) async fn withdraw(call: &Call, id: String) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn withdraw(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     let started = change::roll_back(call, id, RollbackReason::Withdrawn).await?;
     Ok(change::result(StatusCode::OK, &started))
@@ -71,7 +71,7 @@ fn rollout(app: &Progress<'_>) -> RolloutView {
 fn set(set: &VersionProgress) -> InstanceSetView {
     InstanceSetView {
         version: set.version.map(timestamp::format),
-        wanted: set.wanted,
+        wanted: set.desired,
         instances: set.instances,
         ready: set.ready,
         live: set.live,

@@ -1,7 +1,7 @@
 //! Starts and stops draining an agent, and lists its remaining tasks.
 
 use super::agents::{drain_state, find};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -14,13 +14,17 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 
 /// `GET agents/{agent}/drain`.
-pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let answer = call.api().store.read(|state| view(state, name))?;
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
 /// `POST` and `DELETE agents/{agent}/drain`. Both are idempotent.
-pub(in crate::api) async fn change(call: &Call, name: &str, on: bool) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn change(
+    call: &RequestContext,
+    name: &str,
+    on: bool,
+) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     tracing::info!(%agent_id, draining = on, "changing agent drain state");
     let command = match on {
@@ -47,13 +51,13 @@ fn task(state: &State, agent_id: &AgentId, left: &RemainingTask<'_>) -> DrainTas
     DrainTask {
         id: left.task.id.0.clone(),
         app: left.instance.app_id.0.clone(),
-        goes: left.stay.leaves_unaided(),
-        message: describe_stay(state, agent_id, &left.stay),
+        goes: left.status.leaves_unaided(),
+        message: describe_drain_status(state, agent_id, &left.status),
     }
 }
 
 /// Explains why a task is still on an agent.
-fn describe_stay(state: &State, agent_id: &AgentId, stay: &DrainStatus) -> String {
+fn describe_drain_status(state: &State, agent_id: &AgentId, stay: &DrainStatus) -> String {
     match stay {
         DrainStatus::Run => "waiting for the job run to finish".into(),
         DrainStatus::NotDraining => "its agent is not draining".into(),

@@ -4,7 +4,7 @@
 use super::task_lookup::find;
 use super::{open, stream_permit};
 use crate::api::authorization;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::transport::reply::{self, Reply};
@@ -27,7 +27,7 @@ const INPUT_BYTES: usize = 16 * 1024;
 
 /// `POST tasks/{name}/exec?arg=...&tty=&rows=&columns=`.
 pub(in crate::api) async fn exec(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
@@ -41,7 +41,7 @@ pub(in crate::api) async fn exec(
         let (_permit, access) = (permit, access);
         match upgrade.await {
             Ok(upgraded) => {
-                let ended = relay(TokioIo::new(upgraded), stream, access.ended.clone()).await;
+                let ended = relay(TokioIo::new(upgraded), stream, access.revoked.clone()).await;
                 tracing::debug!(name, ?ended, "exec session ended");
             }
             Err(error) => {
@@ -61,7 +61,7 @@ pub(in crate::api) async fn exec(
 /// # Errors
 /// The task does not exist or is not running, or its agent does not respond.
 pub(super) async fn begin(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     tty: bool,
 ) -> Result<(OwnedSemaphorePermit, AgentStream), ApiError> {

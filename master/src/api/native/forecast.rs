@@ -3,7 +3,7 @@
 //! `core::scheduler` computes the placement; this module only collects its input and formats the
 //! result.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, App, State};
 use bramble_core::scheduler::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
@@ -11,15 +11,20 @@ use bramble_protocol::native::{ForecastView, ObstacleView, PlacementView, Reason
 use http::StatusCode;
 
 /// Responds with where a definition's tasks would be placed, without changing anything.
-pub(in crate::api) fn dry_run(call: &Call, app: &App) -> Reply {
+pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
     let offers = call.api().offers.current();
     let answer = call.api().store.read(|state| view(state, app, forecast(state, offers, app)));
     reply::json(StatusCode::OK, &answer)
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
-    let Forecast { desired: wanted, placements: landings, unplaced, blockers: in_the_way, silent } =
-        forecast;
+    let Forecast {
+        desired: wanted,
+        placements: landings,
+        unplaced,
+        blockers: in_the_way,
+        without_offer: silent,
+    } = forecast;
     let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
     let placement = |(id, instances): (AgentId, u32)| PlacementView {
         host: host(&id),

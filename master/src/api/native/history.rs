@@ -1,6 +1,6 @@
 //! The change history of an app: who changed what, and when.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AppId, AppRecord, AuditEntry, AuditRecord};
@@ -10,7 +10,7 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 
 /// `GET history/{app}`.
-pub(in crate::api) fn history(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(in crate::api) fn history(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let answer = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         let changes = record.notes.iter().rev().map(|note| change(record, note)).collect();

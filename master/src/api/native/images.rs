@@ -4,7 +4,7 @@
 //! chunk is read, so the slowest agent limits the speed.
 
 use super::{open, query_agent, stream_permit};
-use crate::api::call::{Call, Shared};
+use crate::api::call::{RequestContext, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::limits::{AGENT_CONNECT_TIMEOUT, AGENT_POLL_INTERVAL, LOAD_LINES_BUFFERED_MAX};
@@ -30,12 +30,12 @@ use tokio::sync::mpsc;
 const ABORTED: u32 = 1;
 
 /// `GET images`: the images of the connected agents. Agents that do not respond are omitted.
-pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &all(call).await))
 }
 
 /// Returns the images on the connected agents.
-pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
+pub(in crate::api) async fn all(call: &RequestContext) -> Vec<ImageView> {
     let agents = call.api().streams.connected();
     let held =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
@@ -74,7 +74,7 @@ fn merge(held: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
 /// `POST images?agent=&name=&file=`: streams one JSON line per step while the archive is still
 /// uploading. `name` names an image that has no name in its archive; `file` is the archive's file
 /// name.
-pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result<Reply, ApiError> {
     let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
     let (name, file) = (text("name"), text("file"));
     let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
@@ -129,7 +129,7 @@ async fn record_names(shared: &Shared, images: &[ImageView]) {
 
 /// `DELETE images/{name}`: removes the image from every connected agent and responds with the
 /// agents that had it.
-pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     if !call.query.flag("force", false) {
         let wanted = qualified_name(name);
         let user =
@@ -146,7 +146,7 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
 }
 
 /// `DELETE images`: removes all images that no version of any app uses.
-pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
     let agents = call.api().streams.connected();
     let held =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
@@ -170,7 +170,7 @@ fn referenced_images(state: &State) -> BTreeSet<String> {
 
 /// Removes images from every connected agent. Returns the agents that had each image.
 async fn remove_all(
-    call: &Call,
+    call: &RequestContext,
     references: Vec<String>,
 ) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
     let request = StreamRequest::RemoveImages { references };
@@ -200,7 +200,7 @@ async fn remove_all(
 
 /// Sends an archive to agents and streams their progress to the client line by line.
 pub(super) async fn upload(
-    call: &Call,
+    call: &RequestContext,
     agents: Vec<AgentId>,
     request: StreamRequest,
     archive: Body,
@@ -215,7 +215,7 @@ pub(super) async fn upload(
 
 /// Starts the upload. If `names` is set, the loaded image names are recorded in the cluster state.
 fn start_upload(
-    call: &Call,
+    call: &RequestContext,
     agents: Vec<(AgentId, AgentStream)>,
     archive: Body,
     names: Option<Arc<Shared>>,
@@ -247,7 +247,7 @@ fn start_upload(
 }
 
 /// Waits until at least one agent is connected, and returns the connected agents.
-async fn wait_for_agents(call: &Call) -> Result<Vec<AgentId>, ApiError> {
+async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError> {
     let looking = async {
         loop {
             let agents = call.api().streams.connected();
@@ -261,7 +261,7 @@ async fn wait_for_agents(call: &Call) -> Result<Vec<AgentId>, ApiError> {
 }
 
 /// Finds an agent by id or node name.
-fn find_agent(call: &Call, name: &str) -> Result<AgentId, ApiError> {
+fn find_agent(call: &RequestContext, name: &str) -> Result<AgentId, ApiError> {
     let known = call.api().store.read(|state| {
         let mut agents = state.agents.values();
         agents.find(|a| a.id.as_str() == name || a.name == name).map(|a| a.id.clone())

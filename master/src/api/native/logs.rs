@@ -2,7 +2,7 @@
 
 use super::task_lookup::find;
 use super::{open, stream_permit};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::limits::RELAY_BYTES;
 use crate::api::transport::reply::{self, Reply};
@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 /// `GET tasks/{name}/logs?stderr=&follow=&tail=`.
-pub(in crate::api) async fn logs(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let permit = stream_permit(&call.shared)?;
     let stream = match call.api().store.read(|state| find(state, name)) {
         Ok(found) => open(call.api(), &found.agent_id, request(call, found.task_id)).await?,
@@ -33,7 +33,7 @@ pub(in crate::api) async fn logs(call: &Call, name: &str) -> Result<Reply, ApiEr
     Ok(answer)
 }
 
-fn request(call: &Call, task_id: TaskId) -> StreamRequest {
+fn request(call: &RequestContext, task_id: TaskId) -> StreamRequest {
     StreamRequest::Logs {
         task_id,
         stderr: call.query.flag("stderr", false),
@@ -44,7 +44,7 @@ fn request(call: &Call, task_id: TaskId) -> StreamRequest {
 
 /// Opens the log of an exited task. The cluster no longer tracks the task, but its agent retains
 /// the output for a while. Returns `None` if `name` is not a full task id or no agent has the log.
-async fn open_exited_task_log(call: &Call, name: &str) -> Option<AgentStream> {
+async fn open_exited_task_log(call: &RequestContext, name: &str) -> Option<AgentStream> {
     let task_id = TaskId::new(name);
     task_id.instance()?;
     for agent in call.api().streams.connected() {

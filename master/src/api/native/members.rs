@@ -1,7 +1,7 @@
 //! Cluster membership endpoints: list masters, remove nodes and rotate the join token.
 
 use super::agents::LiveAgents;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change::with_propose_timeout;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const REACHABLE_SECONDS: u64 = 5;
 
 /// `GET masters`.
-pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &views(call)?))
 }
 
@@ -23,7 +23,7 @@ pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
 ///
 /// # Errors
 /// This node is not a master.
-pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
+pub(in crate::api) fn views(call: &RequestContext) -> Result<Vec<MasterView>, ApiError> {
     let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
     let mut views = call.api().store.read(|state| roster.views(state));
     // A follower serves this request only if no leader responds, but Raft still reports the last
@@ -32,12 +32,15 @@ pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
     Ok(views)
 }
 
-fn administration(call: &Call) -> Result<&Arc<Administration>, ApiError> {
+fn administration(call: &RequestContext) -> Result<&Arc<Administration>, ApiError> {
     call.api().administration.as_ref().ok_or(ApiError::NoLeader)
 }
 
 /// `DELETE nodes/{node}`.
-pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove_node(
+    call: &RequestContext,
+    name: &str,
+) -> Result<Reply, ApiError> {
     // The task continues even if the client disconnects: a leader that is being removed transfers
     // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());
@@ -54,7 +57,7 @@ pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply
 }
 
 /// Returns the nodes that have no session with this leader and no recent contact as masters.
-fn unreachable_nodes(call: &Call, ids: &[String]) -> Vec<String> {
+fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
     let live = LiveAgents::of(call);
     let roster = call.api().roster.as_ref();
     let masters = call.api().store.read(|state| roster.map(|roster| roster.views(state)));
@@ -68,7 +71,7 @@ fn unreachable_nodes(call: &Call, ids: &[String]) -> Vec<String> {
 }
 
 /// `POST token/rotate`. Clients that may not see the token may not replace it either.
-pub(in crate::api) async fn rotate_token(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn rotate_token(call: &RequestContext) -> Result<Reply, ApiError> {
     let token = with_propose_timeout(administration(call)?.rotate_token()).await??;
     Ok(reply::json(StatusCode::OK, &Token { token }))
 }

@@ -28,7 +28,7 @@ mod why;
 
 pub(super) use agents::{LiveAgents, change as change_agent, list as agents, one as agent};
 pub(super) use app_logs::logs_of_app;
-pub(super) use backup::{backup, seal as seal_backup};
+pub(super) use backup::{backup, encrypted_backup as seal_backup};
 pub(super) use certificates::certificates;
 pub(super) use deployments::{deployments, promote, withdraw};
 pub(super) use drain::{change as set_drain, one as drain};

@@ -5,7 +5,7 @@
 
 use super::agents::find;
 use super::{images, query_agent};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use crate::streams::StreamError;
@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 
 /// `GET os`: the OS slots of every node, or the error for a node that does not respond.
-pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let machines: Vec<OsView> = call.api().store.read(|state| {
         let agents = state.agents.values().map(|agent| view(&agent.id, &agent.name, false));
         agents.chain(masters_only(state)).collect()
@@ -41,7 +41,7 @@ fn masters_only(state: &State) -> impl Iterator<Item = OsView> {
 }
 
 /// `GET agents/{agent}/os`.
-pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (id, view) = find_node(call, name)?;
     let slots = Some(slots(call, &id).await?);
     Ok(reply::json(StatusCode::OK, &OsView { slots, ..view }))
@@ -49,7 +49,11 @@ pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiErr
 
 /// `POST agents/{agent}/os`: installs an update file in the spare slot. Progress is reported in the
 /// same format as for image uploads.
-pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn stage(
+    call: &RequestContext,
+    name: &str,
+    file: Body,
+) -> Result<Reply, ApiError> {
     let (id, _) = find_node(call, name)?;
     // Query first, so that a node without slots fails before a hundred megabytes are uploaded.
     slots(call, &id).await?;
@@ -58,18 +62,25 @@ pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result
 }
 
 /// `POST agents/{agent}/os/try?alone=&drained=`.
-pub(in crate::api) async fn try_spare(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn try_spare(
+    call: &RequestContext,
+    name: &str,
+) -> Result<Reply, ApiError> {
     let alone = call.query.flag("alone", false);
     let drained = call.query.flag("drained", false);
     send_os_request(call, name, OsRequest::Try { alone, drained }).await
 }
 
 /// `POST agents/{agent}/os/confirm`.
-pub(in crate::api) async fn confirm(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn confirm(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     send_os_request(call, name, OsRequest::Confirm).await
 }
 
-async fn send_os_request(call: &Call, name: &str, request: OsRequest) -> Result<Reply, ApiError> {
+async fn send_os_request(
+    call: &RequestContext,
+    name: &str,
+    request: OsRequest,
+) -> Result<Reply, ApiError> {
     let (id, view) = find_node(call, name)?;
     tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
     match query_agent(call.api(), &id, StreamRequest::Os(request)).await? {
@@ -81,7 +92,7 @@ async fn send_os_request(call: &Call, name: &str, request: OsRequest) -> Result<
     }
 }
 
-async fn slots(call: &Call, agent: &AgentId) -> Result<OsSlots, ApiError> {
+async fn slots(call: &RequestContext, agent: &AgentId) -> Result<OsSlots, ApiError> {
     match query_agent(call.api(), agent, StreamRequest::Os(OsRequest::Slots)).await? {
         OsReply::Slots(slots) => Ok(slots),
         OsReply::Refused(reason) => Err(refused(reason)),
@@ -93,7 +104,7 @@ fn refused(reason: String) -> ApiError {
     ApiError::Stream(StreamError::Failed(reason))
 }
 
-fn find_node(call: &Call, name: &str) -> Result<(AgentId, OsView), ApiError> {
+fn find_node(call: &RequestContext, name: &str) -> Result<(AgentId, OsView), ApiError> {
     call.api().store.read(|state| {
         let master = masters_only(state).find(|view| view.agent_id == name || view.host == name);
         match (find(state, name), master) {

@@ -1,10 +1,10 @@
 //! Alerts that only a master can raise, because they are not in the replicated state.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use bramble_protocol::native::AlertView;
 
 /// Returns the alert for a request that is served without a leader, or `None` on the leader.
-pub(super) async fn outage(call: &Call) -> Option<AlertView> {
+pub(super) async fn outage(call: &RequestContext) -> Option<AlertView> {
     if call.shared.is_leader() {
         return None;
     }
@@ -20,7 +20,7 @@ pub(super) async fn outage(call: &Call) -> Option<AlertView> {
 }
 
 /// Returns the leader's alerts about under-replicated data.
-pub(super) fn data_at_risk(call: &Call) -> Vec<AlertView> {
+pub(super) fn data_at_risk(call: &RequestContext) -> Vec<AlertView> {
     let api = call.api();
     let lost = api.roster.iter().flat_map(|roster| roster.membership.lost_logs());
     let names =

@@ -1,7 +1,7 @@
 //! Stores, lists and removes secrets. Responses never contain a value.
 
 use crate::api::authorization;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::accept::has_json_content_type;
@@ -19,7 +19,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 /// `GET secrets`.
-pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let answer = call.api().store.read(|state| Secrets {
         secrets: state.secrets.iter().map(|(name, record)| view(state, name, record)).collect(),
     });
@@ -27,7 +27,11 @@ pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.
-pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn put(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     authorization::permit_secret(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
@@ -51,7 +55,7 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
 
 /// Validates a new HTTPS CA and has the current CA cross-sign it, so that users need not log in
 /// again.
-fn cross_signed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
+fn cross_signed(call: &RequestContext, next: Secret) -> Result<Secret, ApiError> {
     HttpsCa::open(&next).map_err(|error| ApiError::Argument(error.to_string()))?;
     let api = call.api();
     let present = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
@@ -68,7 +72,7 @@ fn cross_signed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
 }
 
 /// `DELETE secrets/{name}`. Running tasks keep the secret; new tasks that need it stay pending.
-pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     authorization::permit_secret(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
@@ -85,7 +89,7 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
 }
 
 /// `GET https-authority`: the certificate of the HTTPS CA, for clients to trust.
-pub(in crate::api) fn https_authority(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn https_authority(call: &RequestContext) -> Result<Reply, ApiError> {
     // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
     let opened = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;

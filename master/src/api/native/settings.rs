@@ -1,6 +1,6 @@
 //! Reads and changes cluster-wide settings.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -17,14 +17,14 @@ const DROPOUT_TOLERANCE: &str = "dropout-tolerance";
 const AUTO: &str = "auto";
 
 /// `GET settings`.
-pub(in crate::api) fn get(call: &Call) -> Reply {
+pub(in crate::api) fn get(call: &RequestContext) -> Reply {
     let tolerance = call.api().store.read(|state| state.settings.dropout_tolerance_ms);
     let tolerance = tolerance.map_or(AUTO.into(), |ms| format!("{}s", ms / 1000));
     reply::json(StatusCode::OK, &json!({ DROPOUT_TOLERANCE: tolerance }))
 }
 
 /// `PATCH settings`: settings that the body omits stay unchanged.
-pub(in crate::api) async fn patch(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn patch(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let invalid = |name: &str, message: String| ApiError::NotValid {
         details: vec![FieldError::new(format!("/{name}"), message)],
     };

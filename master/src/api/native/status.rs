@@ -1,6 +1,6 @@
 //! The status of the cluster, and the join token.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::marathon::tasks::active;
 use crate::api::transport::reply::{self, Reply};
@@ -9,7 +9,7 @@ use bramble_core::model::{NodeId, State};
 use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
 use http::StatusCode;
 
-pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
     let outage = super::outage::outage(call).await;
     let shared = &call.shared;
     let elected = shared.is_leader();
@@ -42,7 +42,7 @@ pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `GET node`.
-pub(in crate::api) fn own_node(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn own_node(call: &RequestContext) -> Result<Reply, ApiError> {
     let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
     let version = Some(env!("CARGO_PKG_VERSION").to_string());
     let uptime_seconds = Some(call.shared.started.elapsed().as_secs());
@@ -56,7 +56,7 @@ fn name_of(state: &State, id: &NodeId) -> String {
 
 /// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
 /// other hosts.
-pub(in crate::api) fn token(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn token(call: &RequestContext) -> Result<Reply, ApiError> {
     let token = (call.api().token)().ok_or(ApiError::NoToken)?;
     Ok(reply::json(StatusCode::OK, &Token { token }))
 }

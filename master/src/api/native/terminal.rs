@@ -2,7 +2,7 @@
 //! messages are JSON: the terminal size from the browser, and the command's exit from the server.
 
 use super::exec::begin;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::transport::reply::{self, Reply};
@@ -32,7 +32,7 @@ struct Size {
 
 /// `GET tasks/{name}/terminal?arg=...&rows=&columns=`.
 pub(in crate::api) async fn terminal(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
@@ -51,7 +51,7 @@ pub(in crate::api) async fn terminal(
         let Ok(upgraded) = upgrade.await else { return };
         let browser = Browser::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
         tokio::select! {
-            () = access.ended.cancelled() => {}
+            () = access.revoked.cancelled() => {}
             () = relay_session(browser, stream) => {}
         }
     });

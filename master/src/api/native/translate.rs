@@ -1,18 +1,21 @@
 //! Translates a `docker run` command or a Compose file into an app or group definition.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_compose::{Translation, clashes, compose, looks_like_run, run_line};
+use bramble_compose::{Translation, compose, looks_like_run, port_conflicts, run_line};
 use bramble_core::services;
 use bramble_protocol::native::TranslatedDefinition;
 use http::StatusCode;
 use std::collections::BTreeMap;
 
 /// `POST translate?project=`: the body is a `docker run` line or a compose file.
-pub(in crate::api) async fn translate(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn translate(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let text = String::from_utf8(bytes).map_err(|_| {
         ApiError::Argument("the text is not valid UTF-8. Save the file as UTF-8".into())
@@ -36,7 +39,7 @@ pub(in crate::api) async fn translate(call: &Call, body: Body) -> Result<Reply, 
         });
         ports.collect()
     });
-    notes.splice(0..0, clashes(&apps, &taken));
+    notes.splice(0..0, port_conflicts(&apps, &taken));
     let answer = TranslatedDefinition { definition: Translation::definition(apps), notes };
     Ok(reply::json(StatusCode::OK, &answer))
 }

@@ -1,7 +1,7 @@
 //! Resource usage of nodes and apps, as measured by their agents.
 
 use super::query_agent;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, AppId};
@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 
 /// `GET usage`: cumulative usage per node. Agents that do not respond are omitted.
-pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
     let measured = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
@@ -32,7 +32,11 @@ pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Returns an app's usage summed over all nodes, newest step first.
-pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -> Vec<UsageStep> {
+pub(in crate::api) async fn steps_of_app(
+    call: &RequestContext,
+    app: &AppId,
+    span: Span,
+) -> Vec<UsageStep> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
     let request = || StreamRequest::Usage { app: Some(app.clone()), span };
@@ -52,7 +56,7 @@ pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -
 /// # Errors
 /// The node's agent does not respond.
 pub(in crate::api) async fn steps_of_node(
-    call: &Call,
+    call: &RequestContext,
     agent: &AgentId,
     span: Span,
 ) -> Result<Vec<UsageStep>, ApiError> {

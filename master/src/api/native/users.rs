@@ -1,12 +1,12 @@
 //! Manages API users and their tokens.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::login::{self, Authentication, Principal};
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
-use crate::api_tls::authority;
+use crate::api_tls::https_ca;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::level;
@@ -67,10 +67,10 @@ struct TokenChange {
 }
 
 /// `GET whoami`.
-pub(in crate::api) fn whoami(call: &Call) -> Result<Reply, ApiError> {
-    let answer = match &call.who {
+pub(in crate::api) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
+    let answer = match &call.principal {
         Principal::User(login) => {
-            WhoAmI { user: Some(login.name.clone()), rights: login.rights.clone() }
+            WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
         }
         Principal::Trusted | Principal::Unverified => WhoAmI::default(),
     };
@@ -78,14 +78,14 @@ pub(in crate::api) fn whoami(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `GET users`.
-pub(in crate::api) fn users(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn users(call: &RequestContext) -> Result<Reply, ApiError> {
     let users = call.api().store.read(|state| state.users.iter().map(view).collect());
     Ok(reply::json(StatusCode::OK, &Users { users }))
 }
 
 /// `PUT users/{user}`.
 pub(in crate::api) async fn put_user(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
@@ -97,7 +97,7 @@ pub(in crate::api) async fn put_user(
     if known && create {
         return Err(ApiError::Argument(format!("user '{name}' already exists")));
     }
-    if password.is_some() && call.who.user().is_some_and(|login| login.name == name) {
+    if password.is_some() && call.principal.user().is_some_and(|login| login.name == name) {
         require_password(call, current_password).await?;
     }
     if !known && !grant.is_empty() && password.is_none() {
@@ -125,7 +125,7 @@ pub(in crate::api) async fn put_user(
 
 /// Creates the first user, an administrator of the whole cluster.
 pub(in crate::api) async fn put_administrator(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     password: &str,
 ) -> Result<(), ApiError> {
@@ -138,27 +138,30 @@ pub(in crate::api) async fn put_administrator(
 }
 
 /// `POST first-user`: returns the setup code for creating the first user in the web UI.
-pub(in crate::api) async fn first_user_code(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn first_user_code(call: &RequestContext) -> Result<Reply, ApiError> {
     let code = login::setup_code::code(call).await?;
     Ok(reply::json(StatusCode::OK, &FirstUser { code }))
 }
 
 /// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
-async fn enable_https(call: &Call) {
-    if let Err(error) = authority(&call.api().store, &call.api().vault).await {
+async fn enable_https(call: &RequestContext) {
+    if let Err(error) = https_ca(&call.api().store, &call.api().vault).await {
         tracing::warn!(%error, "failed to create the HTTPS CA");
     }
 }
 
 /// `DELETE users/{user}`.
-pub(in crate::api) async fn remove_user(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove_user(
+    call: &RequestContext,
+    name: &str,
+) -> Result<Reply, ApiError> {
     commit(call, checked(name)?, UserChange::Remove).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `PUT users/{user}/tokens/{token}`: creates a token. Only this response contains its value.
 pub(in crate::api) async fn put_token(
-    call: &Call,
+    call: &RequestContext,
     (user, name): (&str, &str),
     body: Body,
 ) -> Result<Reply, ApiError> {
@@ -191,7 +194,7 @@ pub(in crate::api) async fn put_token(
 
 /// `DELETE users/{user}/tokens/{token}`.
 pub(in crate::api) async fn remove_token(
-    call: &Call,
+    call: &RequestContext,
     (user, name): (&str, &str),
 ) -> Result<Reply, ApiError> {
     let change = UserChange::RemoveToken { name: checked(name)?.into() };
@@ -200,7 +203,10 @@ pub(in crate::api) async fn remove_token(
 }
 
 /// `PUT whoami`: changes the requesting user's password.
-pub(in crate::api) async fn put_own_password(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn put_own_password(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let form = r#"{"password": "...", "currentPassword": "..."}"#;
     let OwnPassword { password, current_password } = read(&bytes, form)?;
@@ -211,13 +217,13 @@ pub(in crate::api) async fn put_own_password(call: &Call, body: Body) -> Result<
 }
 
 /// `GET whoami/tokens`: the requesting user, with their tokens.
-pub(in crate::api) fn own_tokens(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) fn own_tokens(call: &RequestContext) -> Result<Reply, ApiError> {
     user_response(call, current_user(call)?, StatusCode::OK)
 }
 
 /// `PUT whoami/tokens/{token}`: creates a token for the requesting user.
 pub(in crate::api) async fn put_own_token(
-    call: &Call,
+    call: &RequestContext,
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
@@ -225,13 +231,19 @@ pub(in crate::api) async fn put_own_token(
 }
 
 /// `DELETE whoami/tokens/{token}`.
-pub(in crate::api) async fn remove_own_token(call: &Call, name: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove_own_token(
+    call: &RequestContext,
+    name: &str,
+) -> Result<Reply, ApiError> {
     remove_token(call, (current_user(call)?, name)).await
 }
 
 /// Returns how the client authenticated, taking into account a password in the request body.
-async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication, ApiError> {
-    match (call.who.user(), password) {
+async fn confirm(
+    call: &RequestContext,
+    password: Option<String>,
+) -> Result<Authentication, ApiError> {
+    match (call.principal.user(), password) {
         (None, _) => Ok(Authentication::Password),
         (Some(user), None) => login::authentication(call, user),
         (Some(user), Some(password)) => {
@@ -247,7 +259,7 @@ async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication
 }
 
 /// Requires password authentication, so that a stolen token is not enough to take over an account.
-async fn require_password(call: &Call, password: Option<String>) -> Result<(), ApiError> {
+async fn require_password(call: &RequestContext, password: Option<String>) -> Result<(), ApiError> {
     match confirm(call, password).await? {
         Authentication::Password => Ok(()),
         Authentication::Token { .. } => Err(ApiError::Forbidden(
@@ -278,19 +290,22 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
     !is_admin(&user) && !state.users.iter().any(|(other, user)| other != name && is_admin(user))
 }
 
-fn current_user(call: &Call) -> Result<&str, ApiError> {
+fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
     let none = "you are not logged in as a user. Send a user name and password";
-    call.who.user().map(|login| login.name.as_str()).ok_or_else(|| ApiError::Argument(none.into()))
+    call.principal
+        .user()
+        .map(|login| login.name.as_str())
+        .ok_or_else(|| ApiError::Argument(none.into()))
 }
 
-async fn commit(call: &Call, name: &str, change: UserChange) -> Result<(), ApiError> {
+async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result<(), ApiError> {
     if call.api().store.read(|state| state.level) < level::USERS {
         return Err(ApiError::UsersUnsupported);
     }
     // Two administrators must not remove each other at the same time.
     let _editing = call.shared.logins.editing.lock().await;
     let (store, now) = (&call.api().store, call.api().store.now());
-    if call.who.user().is_some()
+    if call.principal.user().is_some()
         && store.read(|state| removes_last_admin(state, name, &change, now))
     {
         return Err(ApiError::Forbidden(
@@ -348,7 +363,7 @@ fn groups(rights: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
     rights.into_iter().map(group).collect()
 }
 
-fn user_response(call: &Call, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
+fn user_response(call: &RequestContext, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
     let view = call.api().store.read(|state| state.users.get_key_value(name).map(view));
     // Another request may have removed it already.
     view.map_or_else(

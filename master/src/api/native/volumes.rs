@@ -1,7 +1,7 @@
 //! Lists persistent volumes with their app and size, and releases them by id.
 
 use super::query_agent;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -18,12 +18,12 @@ type Key = (AgentId, VolumeId);
 
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.
-pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &views(call).await))
 }
 
 /// Returns all volumes, including orphaned volumes on connected agents.
-pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
+pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     let agents = call.api().streams.connected();
     let found =
         |agent| query_agent::<Vec<VolumeSummary>>(call.api(), agent, StreamRequest::ListVolumes);
@@ -115,7 +115,7 @@ fn view(agent_id: &AgentId, host: String, id: &VolumeId, state: VolumeState) -> 
 
 /// `DELETE volumes/{id}`: releases the volume of a parked instance, or an orphaned volume, and
 /// responds with it.
-pub(in crate::api) async fn remove(call: &Call, id: &str) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn remove(call: &RequestContext, id: &str) -> Result<Reply, ApiError> {
     let named = views(call).await.into_iter().find(|view| view.id == id);
     let named = named.ok_or_else(|| ApiError::VolumeUnknown(id.into()))?;
     let (agent_id, id) = (AgentId::new(named.agent_id.clone()), VolumeId::new(id));

@@ -1,6 +1,6 @@
 //! Wakes an app that was scaled to zero automatically.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 /// `POST wake/{app}`. Does nothing for a running app, and responds with 409 for an app that a user
 /// stopped.
-pub(in crate::api) async fn wake(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn wake(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.apps.get(id)?;
         let instances = policy(&record.app).0.map_or(1, |policy| policy.min.max(1));

@@ -1,7 +1,7 @@
 //! Explains why an app is not running, based on its current state and recent task exits.
 
 use super::forecast::view;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::labels::policy;
@@ -27,7 +27,7 @@ const SECOND_MS: u64 = 1000;
 const PROGRESS_MAX: usize = 10;
 
 /// `GET /v1/bramble/why/{app}`.
-pub(in crate::api) async fn why(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
     let answer = {
         let store = &call.api().store;
@@ -40,7 +40,7 @@ pub(in crate::api) async fn why(call: &Call, id: &AppId) -> Result<Reply, ApiErr
 }
 
 /// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
-pub(in crate::api) fn ended(call: &Call) -> Reply {
+pub(in crate::api) fn ended(call: &RequestContext) -> Reply {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
         let of = |record: &AppRecord| {

@@ -41,7 +41,7 @@ impl ReplayableContent {
             // Agents process an archive as it arrives, so even a small archive is streamed.
             Some(length)
                 if length <= RESENT_BYTES_MAX
-                    && target.resource.special != PathBehavior::Streamed =>
+                    && target.resource.behavior != PathBehavior::Streamed =>
             {
                 BodyState::Buffered(Bytes::from(body::read(headers, body).await?))
             }

@@ -7,7 +7,7 @@ use super::content::ReplayableContent;
 use super::head::{self, ForwardTarget, NOT_LEADER_HEADER, UNCHECKED};
 use super::splice::splice;
 use super::{Attempt, Forwarded};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::limits::{CONNECT_TIMEOUT, LOST_LEADER_GRACE};
 use crate::api::login::Principal;
@@ -29,7 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Forwards a request to `node`.
 pub(super) async fn forward(
-    call: &Call,
+    call: &RequestContext,
     kept: &mut ReplayableContent,
     node: &NodeId,
     aim: ForwardTarget,
@@ -87,10 +87,14 @@ async fn connect(pipe: BoxPipe) -> hyper::Result<(SendRequest<Body>, Connection)
     Ok((sender, AbortOnDropHandle::new(running)))
 }
 
-fn request(call: &Call, kept: &mut ReplayableContent, aim: ForwardTarget) -> Request<Body> {
+fn request(
+    call: &RequestContext,
+    kept: &mut ReplayableContent,
+    aim: ForwardTarget,
+) -> Request<Body> {
     let upgrades = kept.upgrade.is_some();
     let own = call.shared.address();
-    let user = match &call.who {
+    let user = match &call.principal {
         Principal::Trusted => None,
         Principal::User(login) => Some(login.name.as_str()),
         Principal::Unverified => Some(UNCHECKED),
@@ -104,7 +108,7 @@ fn request(call: &Call, kept: &mut ReplayableContent, aim: ForwardTarget) -> Req
 
 /// Completes once another master is the leader and `node` has had time to respond to in-flight
 /// requests.
-async fn leader_lost(call: &Call, node: &NodeId) {
+async fn leader_lost(call: &RequestContext, node: &NodeId) {
     let masters = &call.api().masters;
     let (mut lead, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
@@ -132,7 +136,7 @@ fn is_not_leader(answer: &Response<Incoming>) -> bool {
 
 /// Converts another node's response into the response to the client.
 fn relay_response(
-    call: &Call,
+    call: &RequestContext,
     kept: &mut ReplayableContent,
     answer: Response<Incoming>,
     connection: Connection,
@@ -153,7 +157,7 @@ fn relay_response(
                 let (client, leader) = (TokioIo::new(client), TokioIo::new(leader));
                 let ended = tokio::select! {
                     ended = splice(client, leader) => ended,
-                    () = access.ended.cancelled() => Ok(()),
+                    () = access.revoked.cancelled() => Ok(()),
                 };
                 tracing::debug!(?ended, "upgraded connection between nodes closed");
             });

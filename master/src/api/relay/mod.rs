@@ -25,7 +25,7 @@ pub(crate) use head::{
     ForwardTarget, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
 };
 
-use super::call::{Call, Content};
+use super::call::{Content, RequestContext};
 use super::dispatch;
 use super::endpoint::{PathBehavior, RouteMatch, ServedBy};
 use super::error::ApiError;
@@ -79,7 +79,7 @@ enum Attempt {
 /// Routes a request to the node that can serve it, retrying while there is no leader.
 pub(crate) async fn route_request(
     target: RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     content: Content,
 ) -> Result<Reply, ApiError> {
     // Every node knows a path's methods, so `OPTIONS` is served locally too.
@@ -93,7 +93,7 @@ pub(crate) async fn route_request(
     loop {
         // Do not forward from a rejected node. The leader would close the connection without
         // responding, which is indistinguishable from a lost response.
-        if call.aim.is_none() && call.api().dismissal().is_some() {
+        if call.forward_target.is_none() && call.api().dismissal().is_some() {
             return serve_without_leader(&target, call, kept).await;
         }
         let now = lead.borrow_and_update().clone();
@@ -103,14 +103,14 @@ pub(crate) async fn route_request(
                 return answer;
             }
             Attempt::Indeterminate
-                if !reads && target.resource.special != PathBehavior::Repeatable =>
+                if !reads && target.resource.behavior != PathBehavior::Repeatable =>
             {
                 return Err(ApiError::LeaderLost);
             }
             Attempt::NotExecuted | Attempt::Indeterminate => {}
         }
         // Leave retries to the node that the client contacted, which may know of another leader.
-        if call.aim == Some(ForwardTarget::Leader) || !kept.can_send() {
+        if call.forward_target == Some(ForwardTarget::Leader) || !kept.can_send() {
             return Err(ApiError::NotLeader);
         }
         let since = call.shared.leaderless_since.begin();
@@ -129,7 +129,7 @@ pub(crate) async fn route_request(
 }
 
 /// Sends a request without a body to the leader, if the leader is another node. Does not retry.
-pub(crate) async fn query_leader(target: &RouteMatch, call: &Call) -> Option<Reply> {
+pub(crate) async fn query_leader(target: &RouteMatch, call: &RequestContext) -> Option<Reply> {
     let LeaderRoute::Remote(leader) = call.api().masters.leader_route().borrow().clone() else {
         return None;
     };
@@ -143,15 +143,17 @@ pub(crate) async fn query_leader(target: &RouteMatch, call: &Call) -> Option<Rep
 
 async fn attempt(
     target: &RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     kept: &mut ReplayableContent,
     lead: LeaderRoute,
 ) -> Attempt {
     match lead {
         LeaderRoute::Local { term } => serve_as_leader(target, call, kept, term).await,
         LeaderRoute::NoLeader => Attempt::NotExecuted,
-        LeaderRoute::Remote(_) if call.aim == Some(ForwardTarget::Leader) => Attempt::NotExecuted,
-        LeaderRoute::Masters(_) if call.aim.is_some() => Attempt::NotExecuted,
+        LeaderRoute::Remote(_) if call.forward_target == Some(ForwardTarget::Leader) => {
+            Attempt::NotExecuted
+        }
+        LeaderRoute::Masters(_) if call.forward_target.is_some() => Attempt::NotExecuted,
         _ if head::is_loop(&call.headers, &call.shared.address()) => {
             Attempt::Completed(Err(ApiError::ForwardingLoop))
         }
@@ -172,7 +174,7 @@ async fn attempt(
 /// Serves a request as the leader, after confirming that this node still is the leader.
 async fn serve_as_leader(
     target: &RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     kept: &mut ReplayableContent,
     term: u64,
 ) -> Attempt {
@@ -198,7 +200,7 @@ async fn serve_as_leader(
 /// Serves a request as far as possible without a leader.
 async fn serve_without_leader(
     target: &RouteMatch,
-    call: &Call,
+    call: &RequestContext,
     mut kept: ReplayableContent,
 ) -> Result<Reply, ApiError> {
     let answers = target.resource.served_by;
@@ -207,7 +209,7 @@ async fn serve_without_leader(
     }
     // The node that the client contacted may be running the task, and this node has no better
     // information.
-    if answers == ServedBy::Task && call.aim.is_some() {
+    if answers == ServedBy::Task && call.forward_target.is_some() {
         return Err(ApiError::NotLeader);
     }
     let api = call.api();
@@ -215,7 +217,7 @@ async fn serve_without_leader(
     let sayable = match (api.knows_cluster(), answers) {
         (_, ServedBy::Task) => true,
         // A deposed leader must not admit nodes.
-        (true, answers) => answers != ServedBy::LeaderAlone,
+        (true, answers) => answers != ServedBy::LeaderOnly,
         // JSON only: load balancers treat the text format as the complete task list and ignore
         // warning headers.
         (false, ServedBy::Tasks) => accept::negotiate(&call.headers, &[JSON, TEXT]) == Some(JSON),

@@ -125,12 +125,12 @@ impl LogLevels for RecordedLevels {
 pub(crate) struct Setup {
     pub(crate) agents: agent::Agents,
     pub(crate) allow_origins: Vec<String>,
-    pub(crate) keeps_artifacts: bool,
+    pub(crate) artifact_store: bool,
     pub(crate) follows: bool,
     /// Overrides the default node name.
     pub(crate) name: Option<&'static str>,
     /// The tasks as the node's agent reports them.
-    pub(crate) own: Option<LocalStateSource>,
+    pub(crate) local_state: Option<LocalStateSource>,
     /// This node is not a master.
     pub(crate) relays: bool,
 }
@@ -148,7 +148,7 @@ pub(crate) struct Node {
     pub(crate) levels: Arc<RecordedLevels>,
     pub(crate) step_downs: Arc<AtomicU64>,
     pub(crate) agents: Arc<agent::Agents>,
-    pub(crate) wire: Arc<FakeMasters>,
+    pub(crate) masters: Arc<FakeMasters>,
     /// Set if the cluster has rejected this node.
     pub(crate) verdict: watch::Sender<Option<Dismissal>>,
     /// The channel for connections from other nodes.
@@ -180,7 +180,7 @@ impl Node {
             default_network_name: None,
             allow_origins: setup.allow_origins,
             artifacts: setup
-                .keeps_artifacts
+                .artifact_store
                 .then(|| Arc::new(Artifacts::open(&directory.path().join("artifacts")).unwrap())),
             measured: Arc::new(|| Box::pin(std::future::ready(<_>::default()))),
             settings: serde_json::json!({ "http": { "value": "x", "origin": "flag" } }),
@@ -226,7 +226,7 @@ impl Node {
             masters: wire.clone(),
             gate: wire.clone(),
             has_state: !setup.relays,
-            local_state: setup.own,
+            local_state: setup.local_state,
             backup: Arc::new(|| Ok(b"everything".to_vec())),
             step_down: Arc::new(move || {
                 count.fetch_add(1, Ordering::Relaxed);
@@ -235,7 +235,7 @@ impl Node {
             administration: Some(members.administration),
             roster: Some(members.roster),
             callers: Arc::default(),
-            verdict: verdict.subscribe(),
+            dismissal: verdict.subscribe(),
         };
         let stop = CancellationToken::new();
         tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone()));
@@ -257,7 +257,7 @@ impl Node {
             levels,
             step_downs: abdicated,
             agents,
-            wire,
+            masters: wire,
             verdict,
             relay,
             stop,

@@ -1,7 +1,7 @@
 //! Web UI login: the form, the first user of a new cluster, and the session cookie.
 
 use super::{page, texts};
-use crate::api::call::{Call, Shared};
+use crate::api::call::{RequestContext, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::login::{self, SESSION_COOKIE, setup_code};
@@ -65,25 +65,29 @@ pub(crate) fn redirect_to_https(
     redirect(&format!("https://{host}{}", request.uri().path_and_query()?))
 }
 
-fn render_form(call: &Call, next: &str, wrong: Option<(&str, &str)>) -> Result<String, ApiError> {
+fn render_form(
+    call: &RequestContext,
+    next: &str,
+    wrong: Option<(&str, &str)>,
+) -> Result<String, ApiError> {
     let first = setup_code::stored_code(&call.shared)?.is_some();
     let texts = texts(&call.headers);
     Ok(bramble_ui::login(texts, LoginForm { next, error: wrong, first }))
 }
 
 /// `GET /ui/login`.
-pub(crate) fn login_form(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn login_form(call: &RequestContext) -> Result<Reply, ApiError> {
     let next = call.query.get("next").unwrap_or("/ui/");
     Ok(page(StatusCode::OK, render_form(call, next, None)?))
 }
 
-async fn fields(call: &Call, body: Body) -> Result<Query, ApiError> {
+async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
 }
 
 /// `POST /ui/login`: verifies the login form and starts a session.
-pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
     let next = field("next");
@@ -119,7 +123,7 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
 
 /// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
 /// form.
-pub(crate) async fn first_user(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
     let made = match setup_code::check(&call.shared, call.peer, field("code")) {
@@ -143,10 +147,10 @@ pub(crate) async fn first_user(call: &Call, body: Body) -> Result<Reply, ApiErro
 }
 
 /// `POST /ui/logout`.
-pub(crate) async fn log_out(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) async fn log_out(call: &RequestContext) -> Result<Reply, ApiError> {
     let hash = login::cookie(&call.headers)
         .map(|token| login::token_hash(&Secret::new(token.as_bytes().to_vec())));
-    if let (Some(login), Some(hash)) = (call.who.user(), hash) {
+    if let (Some(login), Some(hash)) = (call.principal.user(), hash) {
         let name = format!("page-{}", &hash[..8]);
         let change = UserChange::RemoveToken { name };
         change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
@@ -157,7 +161,7 @@ pub(crate) async fn log_out(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Sets the session cookie, which scripts and other sites cannot access.
-fn set_session_cookie(call: &Call, answer: &mut Reply, token: &str, seconds: u64) {
+fn set_session_cookie(call: &RequestContext, answer: &mut Reply, token: &str, seconds: u64) {
     // The request may have been forwarded, so only the Origin header shows whether the browser used
     // HTTPS.
     let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());

@@ -1,7 +1,7 @@
 //! Web UI fragments that need data from agents or masters.
 
 use super::{page, texts};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::login::Login;
 use crate::api::native;
@@ -18,12 +18,12 @@ use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
 
 /// Returns whether the client may change resources that belong to no group.
-fn can_operate_cluster(call: &Call) -> bool {
-    let grade = |login: &Login| role_at(&login.rights, "/") >= Some(Role::Operate);
-    call.who.user().is_none_or(grade)
+fn can_operate_cluster(call: &RequestContext) -> bool {
+    let grade = |login: &Login| role_at(&login.permissions, "/") >= Some(Role::Operate);
+    call.principal.user().is_none_or(grade)
 }
 
-pub(crate) async fn images(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
     let images = native::all_images(call).await;
     let names: BTreeMap<String, String> = call.api().store.read(|state| {
         state.agents.values().map(|agent| (agent.id.to_string(), agent.name.clone())).collect()
@@ -34,7 +34,7 @@ pub(crate) async fn images(call: &Call) -> Result<Reply, ApiError> {
     ))
 }
 
-pub(crate) async fn volumes(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) async fn volumes(call: &RequestContext) -> Result<Reply, ApiError> {
     let volumes = native::volume_views(call).await;
     Ok(page(
         StatusCode::OK,
@@ -42,13 +42,13 @@ pub(crate) async fn volumes(call: &Call) -> Result<Reply, ApiError> {
     ))
 }
 
-pub(crate) fn masters(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
     let masters = native::master_views(call)?;
     Ok(page(StatusCode::OK, parts::masters(texts(&call.headers), &masters)))
 }
 
 /// Renders the instructions for joining another node.
-pub(crate) fn join(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
     let token = (call.api().token)().ok_or(ApiError::NoToken)?;
     let picture = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
         let side = code.size();
@@ -58,7 +58,7 @@ pub(crate) fn join(call: &Call) -> Result<Reply, ApiError> {
     Ok(page(StatusCode::OK, parts::join(texts(&call.headers), &token, &picture)))
 }
 
-pub(crate) async fn usage_of_app(call: &Call, app: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn usage_of_app(call: &RequestContext, app: &AppId) -> Result<Reply, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(app)) {
         return Err(ApiError::AppUnknown(app.clone()));
     }
@@ -67,20 +67,20 @@ pub(crate) async fn usage_of_app(call: &Call, app: &AppId) -> Result<Reply, ApiE
     Ok(charts(call, &hour, &day))
 }
 
-pub(crate) async fn usage_of_node(call: &Call, agent: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn usage_of_node(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
     let agent = AgentId::new(agent);
     let hour = native::steps_of_node(call, &agent, Span::Hour).await?;
     let day = native::steps_of_node(call, &agent, Span::Day).await?;
     Ok(charts(call, &hour, &day))
 }
 
-fn charts(call: &Call, hour: &[UsageStep], day: &[UsageStep]) -> Reply {
+fn charts(call: &RequestContext, hour: &[UsageStep], day: &[UsageStep]) -> Reply {
     let now_s = call.shared.api.store.now().0 / 1000;
     page(StatusCode::OK, parts::usage(texts(&call.headers), hour, day, now_s))
 }
 
 /// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.
-pub(crate) async fn backup(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let form = Query::from_form(&String::from_utf8_lossy(&bytes));
     let sealed = native::seal_backup(call, form.get("passphrase").unwrap_or_default()).await?;

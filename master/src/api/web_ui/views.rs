@@ -2,7 +2,7 @@
 //! browsers that request it.
 
 use super::{page, texts};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::query::Query;
 use crate::api::transport::reply::Reply;
@@ -48,8 +48,8 @@ type Revision = (u64, u64, u64);
 
 struct CacheEntry {
     key: Key,
-    moment: Revision,
-    shown: Arc<RenderedView>,
+    revision: Revision,
+    view: Arc<RenderedView>,
 }
 
 struct RenderedView {
@@ -64,7 +64,7 @@ pub(crate) fn is_long_poll(uri: &Uri) -> bool {
 
 /// `GET /ui/...`. With `after`, waits until the view's hash differs from that value or the long
 /// poll times out.
-pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn view(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
     let (after, mut until) = (call.query.get("after"), Instant::now() + LONG_POLL_TIMEOUT);
     // Watch the shared store: a filtered state is a copy and would never change.
     let store = match call.shared.api.has_state {
@@ -103,7 +103,7 @@ pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
     }
 }
 
-fn key(call: &Call, path: &str) -> Key {
+fn key(call: &RequestContext, path: &str) -> Key {
     let host = call.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
     let port = host.rfind(':').filter(|at| !host[*at..].contains(']')).unwrap_or(host.len());
     Key {
@@ -112,11 +112,15 @@ fn key(call: &Call, path: &str) -> Key {
         page: call.query.number("page").unwrap_or(1),
         host: host[..port].into(),
         language: texts(&call.headers).language.code(),
-        user: call.who.user().map(|login| (login.name.clone(), login.rights.clone())),
+        user: call.principal.user().map(|login| (login.name.clone(), login.permissions.clone())),
     }
 }
 
-fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Permissions)>) -> Request<'a> {
+fn request<'a>(
+    call: &RequestContext,
+    key: &'a Key,
+    user: Option<(&'a str, &'a Permissions)>,
+) -> Request<'a> {
     Request {
         path: &key.path,
         search: &key.search,
@@ -128,15 +132,15 @@ fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Permissions
 }
 
 /// Returns the current view, from the cache if it was rendered since the last change.
-fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<RenderedView>> {
+fn current(call: &RequestContext, store: &Store, key: &Key) -> Option<Arc<RenderedView>> {
     let offers = *call.api().offers.watch().borrow();
     let moment =
         (*store.watch().borrow(), offers, store.now().0 / REFRESH_INTERVAL.as_millis() as u64);
     let views = &call.shared.view_cache.0;
     let known = {
-        let same = |known: &&CacheEntry| known.moment == moment && known.key == *key;
+        let same = |known: &&CacheEntry| known.revision == moment && known.key == *key;
         let views = views.lock().unwrap_or_else(PoisonError::into_inner);
-        views.iter().find(same).map(|known| known.shown.clone())
+        views.iter().find(same).map(|known| known.view.clone())
     };
     if known.is_some() {
         return known;
@@ -149,11 +153,11 @@ fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<RenderedView>> {
     if views.len() >= VIEWS_MAX {
         views.remove(0);
     }
-    views.push(CacheEntry { key: key.clone(), moment, shown: shown.clone() });
+    views.push(CacheEntry { key: key.clone(), revision: moment, view: shown.clone() });
     Some(shown)
 }
 
-fn render(call: &Call, key: &Key, state: &State) -> Option<View> {
+fn render(call: &RequestContext, key: &Key, state: &State) -> Option<View> {
     let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
     let part = user.filter(|(_, rights)| !rights.contains_key(&GroupId::root()));
     let part = part.map(|(name, rights)| state.filtered_for_user(name, rights));

@@ -40,14 +40,14 @@ pub(super) fn is_full(dir: &Path) -> bool {
 }
 
 /// Returns whether this thread runs a simulation, in which case no work may run on other threads.
-pub(super) fn is_on() -> bool {
+pub(super) fn is_active() -> bool {
     PLATTERS.with_borrow(|platters| !platters.is_empty())
 }
 
 /// Picks the election timeout and returns it as a range of width one, because openraft's own random
 /// number generator cannot be seeded.
-pub(super) fn pinned(min: u64, max: u64) -> (u64, u64) {
-    if !is_on() || max - min < 2 {
+pub(super) fn fixed_election_timeout(min: u64, max: u64) -> (u64, u64) {
+    if !is_active() || max - min < 2 {
         return (min, max);
     }
     let drawn = rand::rng().random_range(min..max);

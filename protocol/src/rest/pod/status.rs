@@ -45,7 +45,7 @@ pub struct PodStatusJson {
     pub message: Option<String>,
     pub instances: Vec<InstanceStatusJson>,
     /// Instances that exited on their own, oldest first.
-    pub termination_history: Vec<EndedInstanceJson>,
+    pub termination_history: Vec<TerminatedInstanceJson>,
     pub last_updated: String,
     pub last_changed: String,
 }
@@ -129,7 +129,7 @@ pub struct TerminationJson {
 /// A terminated task in a pod's termination history.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct EndedInstanceJson {
+pub struct TerminatedInstanceJson {
     #[serde(rename = "instanceID")]
     pub instance_id: String,
     pub started_at: String,
@@ -139,8 +139,8 @@ pub struct EndedInstanceJson {
     pub containers: [(); 0],
 }
 
-fn ended(end: &TaskExit) -> EndedInstanceJson {
-    EndedInstanceJson {
+fn ended(end: &TaskExit) -> TerminatedInstanceJson {
+    TerminatedInstanceJson {
         instance_id: end.task_id.instance().map_or_else(|| end.task_id.0.clone(), |id| id.0),
         started_at: timestamp::format(end.started_at.unwrap_or(end.at)),
         terminated_at: timestamp::format(end.at),

@@ -2,7 +2,7 @@
 //!
 //! This module parses the request and builds the changes; `core` decides whether they are allowed.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use crate::api::transport::{accept, body};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 /// A request with its parsed JSON body.
 struct Request<'a> {
-    call: &'a Call,
+    call: &'a RequestContext,
     force: bool,
     /// Whether fields that the update omits keep their current values.
     partial: bool,
@@ -32,7 +32,7 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    async fn read(call: &'a Call, body: Body) -> Result<Request<'a>, ApiError> {
+    async fn read(call: &'a RequestContext, body: Body) -> Result<Request<'a>, ApiError> {
         let body = call.definition(body::json(&call.headers, body).await?);
         Ok(Request {
             call,
@@ -53,7 +53,7 @@ impl<'a> Request<'a> {
 
     /// Commits a change to one app and responds with its deployment.
     async fn finish_one(&self, status: StatusCode, one: AppChange) -> Result<Reply, ApiError> {
-        let started = change::one(self.call, one, self.force).await?;
+        let started = change::change_app(self.call, one, self.force).await?;
         Ok(change::result(status, &started))
     }
 
@@ -63,14 +63,14 @@ impl<'a> Request<'a> {
         let changes = changes_for_updates(self, &updates, may_create)?;
         let stopped = updates.iter().zip(&changes).filter(|(update, _)| update.only_stops());
         let stopped: Vec<AppId> = stopped.map(|(_, change)| change.app_id().clone()).collect();
-        let started = change::apps(self.call, changes, self.force).await?;
+        let started = change::change_apps(self.call, changes, self.force).await?;
         change::stay_stopped(self.call, stopped).await?;
         Ok(change::result(StatusCode::OK, &started))
     }
 }
 
 /// `POST /v2/apps`.
-pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(|mut details| {
         if request.body.is_object() && request.body.get("id").is_none() {
@@ -90,7 +90,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
         }
         return Ok(native::dry_run(call, &app));
     }
-    let started = change::one(call, AppChange::Create(app.clone()), request.force).await?;
+    let started = change::change_app(call, AppChange::Create(app.clone()), request.force).await?;
     // Respond with the stored app, which includes its version and service ports.
     let stored = api.store.read(|state| state.apps.get(&id).map(|record| record.app.clone()));
     let app = stored.unwrap_or_else(|| App { version: started.version, ..app }.into());
@@ -113,7 +113,7 @@ fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
 
 /// `PUT /v2/apps/{id}`: creates or updates the app, or rolls it back if the body has only
 /// `version`.
-pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     // Hold the lock from the read until the commit, or a concurrent update would be lost.
@@ -142,7 +142,7 @@ pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, Api
 }
 
 /// `PATCH /v2/apps/{id}`: updates an existing app and never creates one.
-pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn patch(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     let _turn = call.shared.edit_locks.lock_app(&id).await;
@@ -160,14 +160,14 @@ pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, A
 }
 
 /// `PUT /v2/apps`: creates or updates several apps in a single deployment.
-pub(crate) async fn put_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.edit_locks.lock_all().await;
     request.finish_many(true).await
 }
 
 /// `PATCH /v2/apps`: updates several apps, all of which must exist.
-pub(crate) async fn patch_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn patch_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.edit_locks.lock_all().await;
     request.finish_many(false).await
@@ -225,24 +225,24 @@ fn changes_for_updates(
 }
 
 /// `POST /v2/apps/{id}/restart`.
-pub(crate) async fn restart(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn restart(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
     let force = call.query.flag("force", false);
     refuse_pod(call, &id)?;
-    let started = change::apps(call, vec![AppChange::Restart(id)], force).await?;
+    let started = change::change_apps(call, vec![AppChange::Restart(id)], force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
 /// `DELETE /v2/apps/{id}`; unlike elsewhere, `force` is true by default.
-pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
     let force = call.query.flag("force", true);
     refuse_pod(call, &id)?;
-    let started = change::apps(call, vec![AppChange::Remove(id.clone())], force).await?;
+    let started = change::change_apps(call, vec![AppChange::Remove(id.clone())], force).await?;
     change::wipe(call, |app| *app == id).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
 /// Rejects a pod id, because the app endpoints do not treat pods as apps.
-fn refuse_pod(call: &Call, id: &AppId) -> Result<(), ApiError> {
+fn refuse_pod(call: &RequestContext, id: &AppId) -> Result<(), ApiError> {
     match call.api().store.read(|state| state.pod(id).is_some()) {
         true => Err(ApiError::AppUnknown(id.clone())),
         false => Ok(()),

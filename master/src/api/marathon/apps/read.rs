@@ -1,7 +1,7 @@
 //! Read-only app endpoints: filtered lists, single apps and their versions.
 
 use super::embed::{AppInfo, Embed, app_info};
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::marathon::selector::Selector;
 use crate::api::transport::reply::{self, Reply};
@@ -31,7 +31,7 @@ struct SingleApp {
 }
 
 /// `GET /v2/apps?cmd=&id=&label=&embed=`.
-pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let filter = Filter::of(call)?;
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
@@ -43,7 +43,7 @@ pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/apps/{group}/*`: always includes tasks and last failures.
-pub(crate) fn below(call: &Call, prefix: &str) -> Result<Reply, ApiError> {
+pub(crate) fn below(call: &RequestContext, prefix: &str) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
         group_exists(state, prefix)?;
@@ -65,7 +65,7 @@ pub(crate) fn group_exists(state: &State, prefix: &str) -> Result<(), ApiError> 
 }
 
 /// `GET /v2/apps/{id}?embed=`.
-pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
@@ -75,7 +75,7 @@ pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/apps/{id}/versions`.
-pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn versions(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let list = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         let all = record.versions.iter().chain([&record.app]).map(|app| app.version);
@@ -85,7 +85,7 @@ pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/apps/{id}/versions/{ts}`: the definition only, without embedded data.
-pub(crate) fn version(call: &Call, id: &AppId, at: &str) -> Result<Reply, ApiError> {
+pub(crate) fn version(call: &RequestContext, id: &AppId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let app = call.api().store.read(|state| {
@@ -106,7 +106,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(call: &Call) -> Result<Filter, ApiError> {
+    fn of(call: &RequestContext) -> Result<Filter, ApiError> {
         let text = |key| call.query.get(key).filter(|v| !v.is_empty()).map(str::to_lowercase);
         let labels = call.query.all("label").filter(|v| !v.is_empty()).map(Selector::parse);
         Ok(Filter { cmd: text("cmd"), id: text("id"), labels: labels.collect::<Result<_, _>>()? })

@@ -5,8 +5,8 @@
 
 use super::read::{existing, require_version, unknown};
 use crate::api::authorization;
-use crate::api::call::Call;
-use crate::api::change::{self, Started};
+use crate::api::call::RequestContext;
+use crate::api::change::{self, StartedDeployment};
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
@@ -29,7 +29,11 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// `POST /v2/groups/{base}`: the id in the body is relative to the path.
-pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create(
+    call: &RequestContext,
+    base: GroupId,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let base = checked(&base)?;
     let id = own_id(&update, &base)?.unwrap_or(base);
@@ -58,7 +62,11 @@ pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Rep
 
 /// `PUT /v2/groups/{id}`: creates or replaces a group. A body with only `scaleBy` scales the group,
 /// and a body with only `version` rolls it back.
-pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(
+    call: &RequestContext,
+    path: GroupId,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let path = checked(&path)?;
     // An id in the body identifies a group below the path. Replacing the path's group instead would
@@ -89,7 +97,7 @@ pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply,
 
 /// `DELETE /v2/groups/{id}`: removes the group and its contents. With `wipe`, also deletes their
 /// data.
-pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, id: GroupId) -> Result<Reply, ApiError> {
     let work = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
     let started = start(call, &id, work).await?;
     let prefix = id.prefix();
@@ -98,7 +106,11 @@ pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> 
 }
 
 /// `PATCH /v2/groups/{id}`: supports only `enforceRole`, and only for top-level groups.
-pub(crate) async fn enforce_role(call: &Call, id: GroupId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn enforce_role(
+    call: &RequestContext,
+    id: GroupId,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let enforce = parse::enforce_role(&value(call, body).await?)
         .map_err(|details| ApiError::WrongType { details })?;
     if call.api().store.read(|state| state.group(&id).is_none()) {
@@ -112,11 +124,11 @@ pub(crate) async fn enforce_role(call: &Call, id: GroupId, body: Body) -> Result
     Ok(reply::empty(StatusCode::OK))
 }
 
-async fn value(call: &Call, body: Body) -> Result<Value, ApiError> {
+async fn value(call: &RequestContext, body: Body) -> Result<Value, ApiError> {
     Ok(call.definition(body::any_json(&call.headers, body).await?))
 }
 
-async fn read(call: &Call, body: Body) -> Result<GroupUpdate, ApiError> {
+async fn read(call: &RequestContext, body: Body) -> Result<GroupUpdate, ApiError> {
     let value = value(call, body).await?;
     parse::group_update(&value).map_err(|details| ApiError::WrongType { details })
 }
@@ -135,7 +147,7 @@ fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiEr
 
 /// Computes the changes that the request makes to the current state.
 fn compute_changes(
-    call: &Call,
+    call: &RequestContext,
     update: &GroupUpdate,
     id: &GroupId,
 ) -> Result<GroupChanges, ApiError> {
@@ -175,7 +187,11 @@ fn command(id: &DeploymentId, group: &GroupId, work: GroupChanges, force: bool) 
     }
 }
 
-async fn start(call: &Call, group: &GroupId, work: GroupChanges) -> Result<Started, ApiError> {
+async fn start(
+    call: &RequestContext,
+    group: &GroupId,
+    work: GroupChanges,
+) -> Result<StartedDeployment, ApiError> {
     let (api, force) = (call.api(), call.query.flag("force", false));
     let id = DeploymentId::new(Uuid::new_v4().to_string());
     let committed =
@@ -192,7 +208,7 @@ async fn start(call: &Call, group: &GroupId, work: GroupChanges) -> Result<Start
     });
     let version: Time = version.unwrap_or_else(|| api.store.read(|state| state.now));
     tracing::info!(deployment_id = %id, group_id = %group, "group changed");
-    Ok(Started { id, version })
+    Ok(StartedDeployment { id, version })
 }
 
 fn steps(plan: &Plan) -> Value {

@@ -1,6 +1,6 @@
 //! Reads groups: current and earlier trees, their apps and their versions.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::marathon::apps::{AppInfo, Embed, app_info};
 use crate::api::marathon::pods::current_status;
@@ -45,7 +45,7 @@ impl GroupEmbed {
 }
 
 /// `GET /v2/groups/{id}?embed=`.
-pub(crate) fn get(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
         let root = existing(state, id)?;
@@ -57,7 +57,7 @@ pub(crate) fn get(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/groups/{id}/apps`: all apps below the group, in one list.
-pub(crate) fn apps(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
+pub(crate) fn apps(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let apps: Vec<AppInfo> = call.api().store.read(|state| {
         state.group(id).ok_or_else(|| unknown(id))?;
@@ -69,7 +69,7 @@ pub(crate) fn apps(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/groups/{id}/versions`: a plain list.
-pub(crate) fn versions(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
+pub(crate) fn versions(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiError> {
     let versions = call.api().store.read(|state| state.group_versions(id));
     if versions.is_empty() {
         return Err(unknown(id));
@@ -79,7 +79,7 @@ pub(crate) fn versions(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/groups/{id}/versions/{ts}`: the group at that version.
-pub(crate) fn version(call: &Call, id: &GroupId, at: &str) -> Result<Reply, ApiError> {
+pub(crate) fn version(call: &RequestContext, id: &GroupId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let root = require_version(&call.api().store.read(|state| state.root_at(time)), id, time)?;

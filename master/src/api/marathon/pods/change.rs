@@ -1,8 +1,8 @@
 //! Creates, replaces and deletes pods. Each change starts one deployment.
 
 use super::read::unknown;
-use crate::api::call::Call;
-use crate::api::change::{self, Started};
+use crate::api::call::RequestContext;
+use crate::api::change::{self, StartedDeployment};
 use crate::api::error::ApiError;
 use crate::api::native;
 use crate::api::transport::body;
@@ -18,7 +18,7 @@ use bramble_protocol::rest::pod::{PodUpdate, pod};
 use http::{HeaderValue, StatusCode, header};
 
 /// `POST /v2/pods`.
-pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let value = call.definition(body::json(&call.headers, body).await?);
     let no_id = || FieldError::new("/id", "error.path.missing");
     let update = parse::pod_update(&value).map_err(|mut details| {
@@ -46,7 +46,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
 }
 
 /// `PUT /v2/pods/{id}`: replaces the whole definition.
-pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let id = resolve_id(path.as_str(), "/").map_err(not_valid)?;
     if let Some(own) = own_id(&update)?
@@ -69,7 +69,7 @@ pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, A
 }
 
 /// `DELETE /v2/pods/{id}`: responds immediately. The pod is gone when its deployment finishes.
-pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
     let _turn = call.shared.edit_locks.lock_app(&id).await;
     if call.api().store.read(|state| state.pod(&id).is_none()) {
         return Err(unknown(&id));
@@ -83,19 +83,24 @@ pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
     Ok(answer)
 }
 
-async fn start(call: &Call, change: AppChange) -> Result<Started, ApiError> {
-    change::one(call, change, call.query.flag("force", false)).await
+async fn start(call: &RequestContext, change: AppChange) -> Result<StartedDeployment, ApiError> {
+    change::change_app(call, change, call.query.flag("force", false)).await
 }
 
 /// Responds with the stored pod, or with the submitted definition if a concurrent change has
 /// already removed the pod.
-fn stored_pod_response(call: &Call, app: App, status: StatusCode, started: &Started) -> Reply {
+fn stored_pod_response(
+    call: &RequestContext,
+    app: App,
+    status: StatusCode,
+    started: &StartedDeployment,
+) -> Reply {
     let known = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
     let app = known.unwrap_or_else(|| App { version: started.version, ..app }.into());
     change::with_header(reply::json(status, &pod(&app)), started)
 }
 
-async fn read(call: &Call, body: Body) -> Result<PodUpdate, ApiError> {
+async fn read(call: &RequestContext, body: Body) -> Result<PodUpdate, ApiError> {
     let value = call.definition(body::json(&call.headers, body).await?);
     parse::pod_update(&value).map_err(|details| ApiError::WrongType { details })
 }

@@ -1,7 +1,7 @@
 //! Kills individual instances of a pod. The deployer replaces them.
 
 use super::read::unknown;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -14,7 +14,11 @@ use bramble_protocol::rest::pod::{InstanceJson, instance};
 use http::StatusCode;
 
 /// `DELETE /v2/pods/{id}::instances/{instance}`. With `wipe`, also releases the instance's volumes.
-pub(crate) async fn kill_one(call: &Call, id: &AppId, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn kill_one(
+    call: &RequestContext,
+    id: &AppId,
+    name: &str,
+) -> Result<Reply, ApiError> {
     let mut shown = kill_instances(call, id, &[name.to_string()]).await?;
     match shown.pop() {
         Some(shown) => Ok(reply::json(StatusCode::OK, &shown)),
@@ -23,7 +27,11 @@ pub(crate) async fn kill_one(call: &Call, id: &AppId, name: &str) -> Result<Repl
 }
 
 /// `DELETE /v2/pods/{id}::instances` with a list of ids; unknown ids are skipped.
-pub(crate) async fn kill_many(call: &Call, id: &AppId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn kill_many(
+    call: &RequestContext,
+    id: &AppId,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let value = body::json(&call.headers, body).await?;
     let names = parse::instance_ids(&value).map_err(|details| ApiError::WrongType { details })?;
     Ok(reply::json(StatusCode::OK, &kill_instances(call, id, &names).await?))
@@ -31,7 +39,7 @@ pub(crate) async fn kill_many(call: &Call, id: &AppId, body: Body) -> Result<Rep
 
 /// Kills the named instances of a pod and returns their previous state.
 async fn kill_instances(
-    call: &Call,
+    call: &RequestContext,
     id: &AppId,
     names: &[String],
 ) -> Result<Vec<InstanceJson>, ApiError> {

@@ -1,6 +1,6 @@
 //! Read-only pod endpoints: definitions, versions and status.
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AppId, AppRecord, State};
@@ -14,20 +14,20 @@ pub(super) fn unknown(id: &AppId) -> ApiError {
 }
 
 /// `GET /v2/pods`.
-pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<_> =
         call.api().store.read(|state| state.pods().filter_map(|record| pod(&record.app)).collect());
     Ok(reply::json(StatusCode::OK, &all))
 }
 
 /// `GET /v2/pods/{id}`.
-pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| state.pod(id).and_then(|record| pod(&record.app)));
     Ok(reply::json(StatusCode::OK, &found.ok_or_else(|| unknown(id))?))
 }
 
 /// `GET /v2/pods/::status`: includes removed pods whose last instances are still stopping.
-pub(crate) fn statuses(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn statuses(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
         let leaving = state.leaving.values().filter(|record| record.app.is_pod());
         let all = state.pods().chain(leaving);
@@ -37,7 +37,7 @@ pub(crate) fn statuses(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/pods/{id}::status`.
-pub(crate) fn status(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn status(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.record(id)?;
         current_status(state, record)
@@ -60,7 +60,7 @@ pub(crate) fn current_status(state: &State, record: &AppRecord) -> Option<PodSta
 }
 
 /// `GET /v2/pods/{id}::versions`: newest first.
-pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn versions(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let list: Vec<String> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
         let all = record.versions.iter().chain([&record.app]).rev();
@@ -70,7 +70,7 @@ pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/pods/{id}::versions/{ts}`.
-pub(crate) fn version(call: &Call, id: &AppId, at: &str) -> Result<Reply, ApiError> {
+pub(crate) fn version(call: &RequestContext, id: &AppId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let found = call.api().store.read(|state| {

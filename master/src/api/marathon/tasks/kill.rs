@@ -2,7 +2,7 @@
 //! them.
 
 use super::active;
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
@@ -27,7 +27,7 @@ struct KillOptions {
 }
 
 impl KillOptions {
-    fn of(call: &Call) -> Result<KillOptions, ApiError> {
+    fn of(call: &RequestContext) -> Result<KillOptions, ApiError> {
         let flag = |name| call.query.flag(name, false);
         if flag("scale") && flag("wipe") {
             return Err(ApiError::ScaleAndWipe);
@@ -37,7 +37,7 @@ impl KillOptions {
 }
 
 /// `DELETE /v2/apps/{id}/tasks`.
-pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let manner = KillOptions::of(call)?;
     let host = call.query.get("host").filter(|host| *host != "*");
     let victims = call.api().store.read(|state| {
@@ -63,7 +63,11 @@ pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiErr
 }
 
 /// `DELETE /v2/apps/{id}/tasks/{task}`.
-pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn kill_one(
+    call: &RequestContext,
+    id: &AppId,
+    task: &str,
+) -> Result<Reply, ApiError> {
     let manner = KillOptions::of(call)?;
     let victims = call.api().store.read(|state| {
         if state.app(id).is_none() {
@@ -71,7 +75,7 @@ pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Repl
         }
         Ok(KillTargets::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
     })?;
-    let Some(shown) = victims.shown.first().cloned() else {
+    let Some(shown) = victims.tasks.first().cloned() else {
         return Err(ApiError::TaskUnknown(task.to_string()));
     };
     if manner.scale {
@@ -82,7 +86,7 @@ pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Repl
 }
 
 /// `POST /v2/tasks/delete`.
-pub(crate) async fn delete(call: &Call, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let manner = KillOptions::of(call)?;
     let ids = task_ids(&body::json(&call.headers, body).await?)?;
     let victims =
@@ -112,19 +116,19 @@ fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
 }
 
 async fn kill_many(
-    call: &Call,
+    call: &RequestContext,
     victims: KillTargets,
     manner: KillOptions,
 ) -> Result<Reply, ApiError> {
     if !manner.scale {
         victims.kill(call, manner).await?;
-        return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.shown }));
+        return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.tasks }));
     }
     let _turn = call.shared.edit_locks.lock_all().await;
     let smaller = call.api().store.read(|state| victims.scale_down(state, manner.force))?;
     // Kill the tasks before scaling down, or the deployer would pick other tasks to stop.
     victims.kill(call, manner).await?;
-    let started = change::apps(call, smaller, manner.force).await?;
+    let started = change::change_apps(call, smaller, manner.force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -132,24 +136,24 @@ async fn kill_many(
 struct KillTargets {
     ids: Vec<InstanceId>,
     by_app: BTreeMap<AppId, u32>,
-    shown: Vec<TaskJson>,
+    tasks: Vec<TaskJson>,
 }
 
 impl KillTargets {
     fn choose(state: &State, wanted: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
-        let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), shown: vec![] };
+        let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), tasks: vec![] };
         for (instance, task) in active(state).filter(|(i, t)| wanted(i, t)) {
             victims.ids.push(instance.id.clone());
             // A stopping instance was already subtracted from its app's count.
             if instance.goal == Goal::Running {
                 *victims.by_app.entry(instance.app_id.clone()).or_default() += 1;
             }
-            victims.shown.push(super::json(state, instance, task, false));
+            victims.tasks.push(super::json(state, instance, task, false));
         }
         victims
     }
 
-    async fn kill(&self, call: &Call, manner: KillOptions) -> Result<(), ApiError> {
+    async fn kill(&self, call: &RequestContext, manner: KillOptions) -> Result<(), ApiError> {
         let ids = self.ids.clone();
         if ids.is_empty() {
             return Ok(());

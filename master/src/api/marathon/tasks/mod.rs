@@ -5,7 +5,7 @@ mod text;
 
 pub(crate) use kill::{delete, kill_of_app, kill_one};
 
-use crate::api::call::Call;
+use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::accept::{self, JSON, TEXT};
 use crate::api::transport::reply::{self, Reply};
@@ -14,22 +14,22 @@ use bramble_protocol::rest::task::{self as rest, TaskJson, TaskList};
 use http::StatusCode;
 
 /// Lists the tasks of all apps.
-pub(crate) fn all(call: &Call) -> Result<Reply, ApiError> {
+pub(crate) fn all(call: &RequestContext) -> Result<Reply, ApiError> {
     list(call, &Scope::All)
 }
 
 /// Lists the tasks of one app.
-pub(crate) fn of_app(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) fn of_app(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
     list(call, &Scope::App(id))
 }
 
 /// Lists the tasks of all apps in a group.
-pub(crate) fn below(call: &Call, prefix: String) -> Result<Reply, ApiError> {
+pub(crate) fn below(call: &RequestContext, prefix: String) -> Result<Reply, ApiError> {
     list(call, &Scope::Below(prefix))
 }
 
 /// Responds with a task list in the format that the client prefers.
-fn list(call: &Call, scope: &Scope) -> Result<Reply, ApiError> {
+fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
     let form = accept::negotiate(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
     let store = &call.api().store;
     if form == TEXT {
@@ -84,7 +84,7 @@ impl Scope {
 }
 
 /// Parses the `status` filter. Invalid values are ignored.
-fn states(call: &Call) -> Option<impl Fn(TaskState) -> bool + use<>> {
+fn states(call: &RequestContext) -> Option<impl Fn(TaskState) -> bool + use<>> {
     let named = |name: &str| {
         ["status", "status[]"]
             .iter()

@@ -24,12 +24,12 @@ async fn agent_with(masters: &[&str], agents: Agents) -> Node {
         agents,
         follows: true,
         name: Some("agent"),
-        own: Some(Arc::new(|| Box::pin(async { own() }))),
+        local_state: Some(Arc::new(|| Box::pin(async { own() }))),
         relays: true,
         ..Setup::default()
     };
     let node = Node::set_up(setup).await;
-    node.wire.set(LeaderRoute::Masters(masters.iter().map(|name| NodeId::new(*name)).collect()));
+    node.masters.set(LeaderRoute::Masters(masters.iter().map(|name| NodeId::new(*name)).collect()));
     node
 }
 
@@ -38,8 +38,8 @@ async fn requests_are_forwarded_to_any_reachable_master() {
     let Pair { leader, follower: other } = Pair::start().await;
     // The first master is down. The second is a follower and forwards the request.
     let node = agent(&["gone", "other", "leader"]).await;
-    node.wire.join("other", &other.relay);
-    node.wire.join("leader", &leader.relay);
+    node.masters.join("other", &other.relay);
+    node.masters.join("leader", &leader.relay);
     let made = node.unix().await.request("POST", "/v2/apps", &[JSON], APP).await;
     assert_eq!(made.status, 201, "{}", made.text);
     let via: Vec<&str> =
@@ -57,7 +57,7 @@ async fn a_leaderless_masters_response_is_relayed() {
     let master = follower("master").await;
     master.edit(|all| state::add_app(all, "/a", 1));
     let node = agent(&["master"]).await;
-    node.wire.join("master", &master.relay);
+    node.masters.join("master", &master.relay);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     assert_eq!(list.json()["apps"][0]["id"], "/a");
@@ -73,7 +73,7 @@ async fn without_a_leader_a_node_serves_the_logs_of_its_own_tasks() {
         state::running(all, "/mine", "1");
     });
     let node = agent_with(&["master"], Agents::one().await).await;
-    node.wire.join("master", &master.relay);
+    node.masters.join("master", &master.relay);
     let logs = node.get("/v1/bramble/tasks/mine/logs").await;
     assert_eq!((logs.status, logs.text.as_str()), (200, "one\ntwo\n"));
     assert_eq!(logs.header("x-bramble-stale"), "true");
@@ -100,7 +100,7 @@ async fn a_disconnected_node_lists_only_its_own_tasks() {
     assert_eq!(node.get("/ping").await.text, "pong");
     // This node never serves requests that other nodes forward.
     let other = follower("other").await;
-    other.wire.join("agent", &node.relay);
-    other.wire.set(at("agent"));
+    other.masters.join("agent", &node.relay);
+    other.masters.set(at("agent"));
     assert_eq!(other.request("POST", "/v2/apps", APP).await.status, 503);
 }

@@ -58,7 +58,7 @@ async fn node_local_endpoints_are_not_forwarded() {
         assert_eq!(answer.status, status, "{method} {path}");
         assert_eq!(answer.header("x-marathon-via"), "", "{method} {path}");
     }
-    assert_eq!(follower.wire.opened.load(Ordering::SeqCst), 0);
+    assert_eq!(follower.masters.opened.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -112,8 +112,8 @@ async fn responses_are_compressed_once() {
 /// Opens a node-to-node connection to `to`.
 async fn as_node(to: &Node) -> Client {
     let from = follower("other").await;
-    from.wire.join("to", &to.relay);
-    Client::over(from.wire.open(&NodeId::new("to")).await.unwrap()).await
+    from.masters.join("to", &to.relay);
+    Client::over(from.masters.open(&NodeId::new("to")).await.unwrap()).await
 }
 
 #[tokio::test]
@@ -155,13 +155,13 @@ async fn cross_origin_requests_are_rejected_before_forwarding() {
 #[tokio::test]
 async fn forwarding_loops_are_prevented() {
     let (one, other) = (follower("one").await, follower("other").await);
-    one.wire.join("other", &other.relay);
-    other.wire.join("one", &one.relay);
-    one.wire.set(at("other"));
-    other.wire.set(at("one"));
+    one.masters.join("other", &other.relay);
+    other.masters.join("one", &one.relay);
+    one.masters.set(at("other"));
+    other.masters.set(at("one"));
     let answer = one.request("POST", "/v2/apps", APP).await;
     assert_eq!(answer.status, 503, "{}", answer.text);
-    assert_eq!(other.wire.opened.load(Ordering::SeqCst), 0, "what was passed on stays there");
+    assert_eq!(other.masters.opened.load(Ordering::SeqCst), 0, "what was passed on stays there");
     assert!(other.memory.commands.lock().unwrap().is_empty());
     // Through a proxy outside the cluster that sends the request back.
     let via = format!("1.1 one:{}", one.http.port());
@@ -177,18 +177,18 @@ async fn a_request_is_retried_on_the_new_leader() {
     let Pair { leader, follower } = Pair::start().await;
     // This master is no longer the leader, and responds accordingly.
     let deposed = super::follower("deposed").await;
-    follower.wire.join("deposed", &deposed.relay);
-    follower.wire.set(at("deposed"));
+    follower.masters.join("deposed", &deposed.relay);
+    follower.masters.set(at("deposed"));
     let asking = {
         let http = follower.http;
         tokio::spawn(async move {
             Client::tcp(http).await.request("POST", "/v2/apps", &[JSON], APP).await
         })
     };
-    while follower.wire.opened.load(Ordering::SeqCst) == 0 {
+    while follower.masters.opened.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
-    follower.wire.set(at("leader"));
+    follower.masters.set(at("leader"));
     assert_eq!(asking.await.unwrap().status, 201);
     assert_eq!(leader.memory.commands.lock().unwrap().len(), 1, "done once");
 
@@ -198,5 +198,5 @@ async fn a_request_is_retried_on_the_new_leader() {
     assert_eq!(follower.request("POST", "/v2/apps", other).await.status, 201);
     *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);
     assert_eq!(leader.request("PUT", "/v2/apps/b", other).await.status, 200);
-    assert_eq!(leader.wire.leader_route().borrow().clone(), LeaderRoute::Local { term: 1 });
+    assert_eq!(leader.masters.leader_route().borrow().clone(), LeaderRoute::Local { term: 1 });
 }

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 async fn fake_leader(node: &Node, words: &'static str, stays: bool) -> mpsc::Receiver<String> {
     let (way, mut relayed) = mpsc::channel::<Relayed>(8);
     let (heard, hears) = mpsc::channel(8);
-    node.wire.join("doomed", &way);
-    node.wire.set(at("doomed"));
+    node.masters.join("doomed", &way);
+    node.masters.set(at("doomed"));
     tokio::spawn(async move {
         // Holding the sender keeps the node connectable.
         let _way = way;
@@ -52,7 +52,7 @@ async fn a_read_that_loses_its_leader_is_retried() {
     let asking = node.get("/v2/apps");
     let answer = tokio::join!(asking, async {
         heard.recv().await.unwrap();
-        node.wire.set(at("leader"));
+        node.masters.set(at("leader"));
     });
     assert_eq!((answer.0.status, answer.0.text.as_str()), (200, r#"{"apps":[]}"#));
     assert_eq!(answer.0.header("x-bramble-stale"), "");
@@ -64,13 +64,13 @@ async fn a_silent_connection_is_abandoned_when_the_leader_changes() {
     let mut heard = fake_leader(&node, "", true).await;
     let (read, ()) = tokio::join!(node.get("/v2/apps"), async {
         heard.recv().await.unwrap();
-        node.wire.set(at("leader"));
+        node.masters.set(at("leader"));
     });
     assert_eq!(read.status, 200);
-    node.wire.set(at("doomed"));
+    node.masters.set(at("doomed"));
     let (write, ()) = tokio::join!(node.request("POST", "/v2/apps", APP), async {
         heard.recv().await.unwrap();
-        node.wire.set(at("leader"));
+        node.masters.set(at("leader"));
     });
     assert_eq!(write.status, 502, "{}", write.text);
 }

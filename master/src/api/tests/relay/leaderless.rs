@@ -61,7 +61,7 @@ async fn a_write_during_an_election_is_slow_and_succeeds() {
     };
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!asking.is_finished());
-    node.wire.set(LeaderRoute::Local { term: 2 });
+    node.masters.set(LeaderRoute::Local { term: 2 });
     assert_eq!(asking.await.unwrap().status, 201);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, ""));
@@ -71,13 +71,13 @@ async fn a_write_during_an_election_is_slow_and_succeeds() {
 async fn a_leader_without_a_quorum_marks_reads_stale() {
     let node = Node::start().await;
     node.edit(|all| state::add_app(all, "/a", 1));
-    *node.wire.closed.lock().unwrap() = Some(ReadError::NoQuorum);
+    *node.masters.closed.lock().unwrap() = Some(ReadError::NoQuorum);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     // A 404 is also derived from the state, so it needs a quorum too.
     let missing = node.request("DELETE", "/v2/apps/x/tasks", "").await;
     assert_eq!(missing.status, 503, "{}", missing.text);
-    *node.wire.closed.lock().unwrap() = None;
+    *node.masters.closed.lock().unwrap() = None;
     assert_eq!(node.request("DELETE", "/v2/apps/x/tasks", "").await.status, 404);
     assert_eq!(node.get("/v2/apps").await.header("x-bramble-stale"), "");
 }
@@ -86,7 +86,7 @@ async fn a_leader_without_a_quorum_marks_reads_stale() {
 async fn a_follower_serves_the_read_when_the_leader_has_no_quorum() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/here", 1));
-    *leader.wire.closed.lock().unwrap() = Some(ReadError::NoQuorum);
+    *leader.masters.closed.lock().unwrap() = Some(ReadError::NoQuorum);
     let list = follower.get("/v2/apps").await;
     assert_eq!(list.json()["apps"][0]["id"], "/here", "answered where it was asked");
     assert_eq!(list.header("x-bramble-stale"), "true");
@@ -99,9 +99,9 @@ async fn only_reads_of_replicated_state_confirm_leadership() {
         assert_eq!(node.get(path).await.status, 200);
     }
     assert_eq!(node.request("POST", "/v2/apps", APP).await.status, 201);
-    assert_eq!(node.wire.reads.load(Ordering::SeqCst), 0);
+    assert_eq!(node.masters.reads.load(Ordering::SeqCst), 0);
     for path in ["/v2/apps", "/v2/apps/a", "/v2/deployments", "/v1/bramble/status"] {
         assert_eq!(node.get(path).await.status, 200);
     }
-    assert_eq!(node.wire.reads.load(Ordering::SeqCst), 4);
+    assert_eq!(node.masters.reads.load(Ordering::SeqCst), 4);
 }

@@ -28,8 +28,8 @@ impl Pair {
     async fn with(agents: Agents) -> Pair {
         let leader = Node::set_up(Setup { agents, name: Some("leader"), ..Setup::default() }).await;
         let follower = follower("follower").await;
-        follower.wire.join("leader", &leader.relay);
-        follower.wire.set(LeaderRoute::Remote(NodeId::new("leader")));
+        follower.masters.join("leader", &leader.relay);
+        follower.masters.set(LeaderRoute::Remote(NodeId::new("leader")));
         Pair { leader, follower }
     }
 }

@@ -198,7 +198,7 @@ async fn v2_artifacts_without_a_store() {
 
 #[tokio::test]
 async fn v2_artifacts() {
-    let keeps = || Setup { keeps_artifacts: true, ..Setup::default() };
+    let keeps = || Setup { artifact_store: true, ..Setup::default() };
     let put = |name, ask: &'static str, status| {
         line(name, ask, status).with(FORM.0, FORM.1).body(upload("file", "a b.txt"))
     };
