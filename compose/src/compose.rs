@@ -3,6 +3,7 @@
 use crate::app::AppDraft;
 use crate::error::TranslateError;
 use crate::extends::extended;
+use crate::file::ComposeFile;
 use crate::ids;
 use crate::notes::{Notes, Topic};
 use crate::service;
@@ -19,23 +20,6 @@ const BYTES_MAX: usize = 8 << 20;
 /// Known top-level keys.
 const KNOWN: [&str; 8] =
     ["version", "name", "services", "networks", "volumes", "secrets", "configs", "models"];
-
-/// File-level context that services refer to.
-pub(crate) struct ComposeFile<'a> {
-    /// The path of the project's group, such as `/shop`.
-    pub group: String,
-    root: &'a Node,
-    pub variable: &'a dyn Fn(&str) -> Option<String>,
-    /// Services that become apps.
-    pub services: BTreeSet<String>,
-}
-
-impl ComposeFile<'_> {
-    /// Looks up an entry in a top-level section such as `volumes`, `secrets` or `configs`.
-    pub(crate) fn shared(&self, kind: &str, name: &str) -> Option<&Node> {
-        self.root.get(kind)?.get(name)
-    }
-}
 
 pub(crate) fn translate(
     text: &str,

@@ -1,5 +1,6 @@
 //! Translation errors.
 
+use saphyr::ScanError;
 use thiserror::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -27,4 +28,18 @@ impl TranslateError {
     pub(crate) fn at(place: &str, problem: impl Into<String>) -> TranslateError {
         TranslateError::At { place: place.into(), problem: problem.into() }
     }
+}
+
+/// Converts a scanner error into an error that quotes the offending line.
+pub(crate) fn syntax_error(text: &str, error: &ScanError) -> TranslateError {
+    let line = error.marker().line();
+    let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+    let problem = if content.trim_start_matches(' ').starts_with('\t') {
+        "the line is indented with a tab: YAML requires spaces".into()
+    } else if error.info().contains("duplicated key") {
+        format!("duplicate key in {}: remove one", content.trim())
+    } else {
+        format!("{} in {:?}", error.info(), content.trim())
+    };
+    TranslateError::Line { line, problem }
 }

@@ -11,6 +11,7 @@ mod compose;
 mod env_file;
 mod error;
 mod extends;
+mod file;
 mod health;
 mod ids;
 mod long_syntax;

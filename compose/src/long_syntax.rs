@@ -2,8 +2,8 @@
 
 use crate::amounts::flag;
 use crate::app::{AppDraft, EnvValue, Volume};
-use crate::compose::ComposeFile;
 use crate::error::TranslateError;
+use crate::file::ComposeFile;
 use crate::notes::Topic;
 use crate::volumes::Mount;
 use crate::yaml::{Node, Value};

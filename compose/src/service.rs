@@ -2,8 +2,8 @@
 
 use crate::amounts::{cpus, flag};
 use crate::app::{AppDraft, id};
-use crate::compose::ComposeFile;
 use crate::error::TranslateError;
+use crate::file::ComposeFile;
 use crate::health;
 use crate::long_syntax::{pairs, text};
 use crate::notes::Topic;

@@ -1,8 +1,8 @@
 //! Parses YAML into a tree that preserves scalar text and line numbers.
 
-use crate::error::TranslateError;
+use crate::error::{TranslateError, syntax_error};
 use crate::yaml_limits;
-use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, ScanError, YamlData};
+use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, YamlData};
 use std::collections::BTreeSet;
 
 /// Maximum length of a line in which a number's original spelling is looked up. The limit bounds
@@ -85,20 +85,6 @@ pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
     let lines: Vec<&str> = text.lines().collect();
     let first = documents.into_iter().next();
     first.map_or(Ok(Node { line: 1, value: Value::Null }), |first| node(first, &lines))
-}
-
-/// Converts a scanner error into an error that quotes the offending line.
-pub(crate) fn syntax_error(text: &str, error: &ScanError) -> TranslateError {
-    let line = error.marker().line();
-    let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-    let problem = if content.trim_start_matches(' ').starts_with('\t') {
-        "the line is indented with a tab: YAML requires spaces".into()
-    } else if error.info().contains("duplicated key") {
-        format!("duplicate key in {}: remove one", content.trim())
-    } else {
-        format!("{} in {:?}", error.info(), content.trim())
-    };
-    TranslateError::Line { line, problem }
 }
 
 fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {

@@ -3,8 +3,7 @@
 //! The library limits how many nodes aliases may add, but not their size or the content of keys. So
 //! the text is first parsed into nodes that only record their size, which is cheap for any input.
 
-use crate::error::TranslateError;
-use crate::yaml::syntax_error;
+use crate::error::{TranslateError, syntax_error};
 use saphyr::{AnnotatedMapping, LoadableYamlNode, Marker, Scalar, Tag, Yaml};
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};

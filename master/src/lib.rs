@@ -7,7 +7,6 @@
 
 pub mod acme;
 pub mod api;
-pub mod api_tls;
 pub mod artifacts;
 pub mod backup;
 pub mod callers;
@@ -21,6 +20,7 @@ pub mod holders;
 pub mod log_levels;
 pub mod masters;
 pub mod membership;
+pub mod node_tls;
 pub mod normalize;
 pub mod offers;
 pub mod peer_contacts;

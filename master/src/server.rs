@@ -3,7 +3,6 @@
 
 use crate::acme::{Acme, AcmeServer};
 use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
-use crate::api_tls::ApiTls;
 use crate::backup::{AutomaticBackups, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
@@ -22,6 +21,7 @@ use crate::membership::peer_server::PeerServer;
 use crate::membership::provisional::Provisional;
 use crate::membership::revocation::Revocation;
 use crate::membership::roster::Roster;
+use crate::node_tls::ApiTls;
 use crate::offers::OfferBook;
 use crate::peers::Peers;
 use crate::propose::{Propose, ProposeError};

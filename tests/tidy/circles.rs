@@ -96,7 +96,7 @@ fn modules_of_a_crate_depend_in_one_direction() {
     let found = crates.flat_map(|(crate_dir, _)| {
         circle(uses_of(crate_dir)).into_iter().map(move |told| format!("{crate_dir}: {told}"))
     });
-    offending("modules that need each other in a circle", found.collect());
+    offending("import cycles", found.collect());
 }
 
 #[test]

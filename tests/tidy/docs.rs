@@ -33,7 +33,7 @@ fn links(page: &Source) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn what_pages_name_is_there() {
+fn paths_and_links_in_the_docs_exist() {
     let mut found = Vec::new();
     for page in pages() {
         let here = top().join(&page.path);
@@ -44,7 +44,7 @@ fn what_pages_name_is_there() {
         let dead = links(&page).filter(|target| !here.join(file(target)).exists());
         found.extend(dead.map(|target| format!("{}: link to {target}", page.path)));
     }
-    offending("names without a thing", found);
+    offending("missing files", found);
 }
 
 /// The texts in quotes in one file that `is_wanted` selects.

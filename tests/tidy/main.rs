@@ -139,17 +139,17 @@ fn core_is_pure() {
         "async fn",
         "rand::",
     ];
-    offending("core does none of this", uses(&impure, |path| path.starts_with("core/src/")));
+    offending("core must be pure", uses(&impure, |path| path.starts_with("core/src/")));
 }
 
 #[test]
 fn the_wall_clock_has_one_reader_in_the_master() {
     let elsewhere = |path: &str| path.starts_with("master/src/") && path != "master/src/clock.rs";
-    offending("all but the clock ask the store for the time", uses(&["SystemTime"], elsewhere));
+    offending("use the store's clock instead of SystemTime", uses(&["SystemTime"], elsewhere));
 }
 
 #[test]
-fn what_is_stored_has_no_float_and_no_word_size() {
+fn stored_types_have_no_floats_and_no_usize() {
     let stored = |path: &str| {
         path.starts_with("core/src/model/")
             || path == "core/src/command.rs"
@@ -171,16 +171,17 @@ fn what_is_stored_has_no_float_and_no_word_size() {
 }
 
 #[test]
-fn rooms_of_the_master_keep_apart() {
-    let room =
+fn master_modules_respect_their_layers() {
+    let module =
         |name: &'static str| move |path: &str| path.starts_with(&format!("master/src/{name}"));
-    let mut found = uses(&["crate::control", "crate::dispatcher", "crate::consensus"], room("api"));
-    found.extend(uses(&["crate::api", "crate::dispatcher", "crate::consensus"], room("control")));
-    found.extend(uses(&["crate::api", "crate::control"], room("dispatcher")));
+    let mut found =
+        uses(&["crate::control", "crate::dispatcher", "crate::consensus"], module("api"));
+    found.extend(uses(&["crate::api", "crate::dispatcher", "crate::consensus"], module("control")));
+    found.extend(uses(&["crate::api", "crate::control"], module("dispatcher")));
     let none = ["crate::api", "crate::control", "crate::dispatcher"];
-    found.extend(uses(&none, room("consensus")));
-    found.extend(uses(&none, room("membership")));
-    offending("rooms that import each other", found);
+    found.extend(uses(&none, module("consensus")));
+    found.extend(uses(&none, module("membership")));
+    offending("imports that ARCHITECTURE.md forbids in the master", found);
 }
 
 #[test]
@@ -190,11 +191,11 @@ fn only_consensus_applies() {
             || path.starts_with("cli/")
             || path.starts_with("agent/")
     };
-    offending("machine::apply outside consensus", uses(&["state_machine::apply"], elsewhere));
+    offending("state_machine::apply outside consensus", uses(&["state_machine::apply"], elsewhere));
 }
 
 #[test]
-fn replaceable_libraries_have_one_door() {
+fn replaceable_libraries_are_confined_to_their_modules() {
     let cbor =
         uses(&["serde_cbor::"], |path| path.contains("/src/") && path != "protocol/src/codec.rs");
     offending("serde_cbor outside protocol/src/codec.rs", cbor);
@@ -262,15 +263,15 @@ fn files_have_one_purpose() {
         }
         let name = source.path.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");
         if ["util", "utils", "helper", "helpers", "manager", "common", "misc"].contains(&name) {
-            found.push(format!("{} is named for nothing", source.path));
+            found.push(format!("{} has a generic name", source.path));
         }
         let documented = source.text.starts_with("//!") || source.text.starts_with("#!");
         let unit_tests = source.path.ends_with("/tests.rs") || source.path.contains("/tests/");
         if source.path.contains("/src/") && !documented && !unit_tests {
-            found.push(format!("{} does not say what it owns", source.path));
+            found.push(format!("{} has no module comment", source.path));
         }
     }
-    offending("files to split, name or introduce", found);
+    offending("files to split, rename or document", found);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! the cluster's HTTPS CA.
 
 use super::Dispatcher;
-use crate::api_tls::{HttpsError, https_ca, names_of};
+use crate::node_tls::{HttpsError, https_ca, names_of};
 use bramble_core::model::State;
 use bramble_core::services::ServiceTable;
 use bramble_net::HttpsCaError;

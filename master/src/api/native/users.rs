@@ -6,7 +6,7 @@ use crate::api::error::ApiError;
 use crate::api::login::{self, Authentication, Principal};
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
-use crate::api_tls::https_ca;
+use crate::node_tls::https_ca;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::level;
