@@ -30,7 +30,8 @@ def browser() -> Iterator[Browser]:
 def watched(page: Page) -> Page:
     """Fail on any script error, and on any user input that runs as a script."""
     page.on("pageerror", lambda error: sys.exit(f"the script failed: {error}"))
-    page.on("dialog", lambda dialog: sys.exit("user input ran as a script") if dialog.message == "1" else dialog.accept())
+    page.on("dialog",
+            lambda dialog: sys.exit("user input was executed") if dialog.message == "1" else dialog.accept())
     return page
 
 
