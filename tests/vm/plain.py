@@ -54,9 +54,11 @@ class Pc(Emulator):
             "-serial", f"file:{disk.with_suffix('.log')}",
         ], network, disk.with_suffix(".log"), again=True)
 
-    def move(self):
+    def move(self, key):
         """Moves the cable to a router with a different subnet."""
         ports = ((self.network.port, 8080), (self.network.ssh, 22))
+        watch = "while grep -q 1 /sys/class/net/eth0/carrier; do sleep 1; done; echo unplugged > /dev/ttyS0"
+        self.ssh(key, f"setsid sh -c '{watch}' < /dev/null > /dev/null 2>&1 &")
         with socket.socket(socket.AF_UNIX) as monitor:
             monitor.settimeout(10)
             monitor.connect(str(self.monitor))
@@ -71,6 +73,9 @@ class Pc(Emulator):
                 while not said.endswith(b"(qemu) "):
                     said += monitor.recv(4096)
                 assert b"rror" not in said, f"{command}: {said.decode()}"
+                # On a busy host, the guest would miss a link that comes back within milliseconds.
+                if command == "set_link card off":
+                    self.until(lambda console: "unplugged" in console, self.tail, SECONDS_MAX)
 
     def runs_app(self, key):
         """Waits until `exec` works in the app's container, because the cluster's status may be stale."""
@@ -118,7 +123,7 @@ def main(work):
         assert ready, "the kernel did not log the initialization of its RNG"
         say(f"the RNG was ready after {ready[1]} s")
         assert float(ready[1]) < RANDOM_SECONDS_MAX, "bramble waited for entropy"
-        pc.move()
+        pc.move(key)
         # The previous address is not valid on this network.
         pc.until(connected, lambda: pc.get(STATUS, 1), MOVED_SECONDS_MAX)
         assert "10.7.7." in pc.ssh(key, "ip -4 addr"), "no lease from the new router"
