@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub const NAME: &str = "pods_share_live_and_end_as_one";
 
-/// Delay between polls.
+/// Delay between polls. The overall test timeout bounds each polling loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn container(pod: &str, name: &str, line: &str) -> PodTask {

@@ -225,7 +225,7 @@ mod tests {
         let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         let certificate = identity_dir(dir.path()).join("node.crt");
         std::fs::remove_file(certificate).expect("there is a certificate");
-        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("mends");
+        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("loads");
         assert_eq!(first.identity.key.node_id(), again.identity.key.node_id());
         assert_eq!(first.cluster_id, again.cluster_id);
     }
