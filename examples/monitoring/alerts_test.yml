@@ -1,15 +1,15 @@
 # promtool test rules alerts_test.yml
 #
-# Each alert has a case in which it fires and one close to it in which it does not. ALERTS is compared as a whole, so
-# that no other alert may fire either.
+# Each alert has a case in which it fires and a similar case in which it does not. The tests compare all ALERTS series,
+# so any unexpected alert fails the test.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
 
 tests:
-  - name: an hour of normal use raises no alert
-    # pi-1 leads and is restarted for an update after 20 minutes, which takes 3; pi-2 leads from then on. /web is
-    # deployed meanwhile: for 4 minutes an instance is missing, waits for room, and fails once.
+  - name: no alert fires during an hour of normal operation
+    # pi-1 is the leader. After 20 minutes it restarts for a 3-minute update, and pi-2 becomes the leader. Meanwhile,
+    # /web is deployed: one instance is pending for 4 minutes and fails once.
     interval: 1m
     input_series:
       - series: up{job="bramble", instance="pi-1"}
@@ -55,14 +55,14 @@ tests:
         eval_time: 1h
         exp_samples: []
 
-  - name: a node does not answer
+  - name: a node is down
     interval: 1m
     input_series:
       - series: up{job="bramble", instance="pi-1"}
         values: '1x20'
       - series: up{job="bramble", instance="pi-2"}
         values: '1 0x19'
-      # The cluster sees it, too. One alert is enough.
+      # The cluster also reports the node as unreachable, which must not fire a second alert.
       - series: bramble_machines{job="bramble", instance="pi-1", state="away"}
         values: '0 1x19'
       - series: bramble_raft_leader{job="bramble", instance="pi-1"}
@@ -79,7 +79,7 @@ tests:
               instance="pi-2"}
             value: 1
 
-  - name: a machine is away that is not scraped, or that answers Prometheus only
+  - name: an unreachable node is not scraped, or responds only to Prometheus
     interval: 1m
     input_series:
       - series: up{job="bramble", instance="pi-1"}
@@ -95,7 +95,7 @@ tests:
           - labels: ALERTS{alertname="BrambleMachineAway", alertstate="firing", severity="warning", job="bramble"}
             value: 1
 
-  - name: no leader
+  - name: the cluster has no leader
     interval: 1m
     input_series:
       - series: bramble_raft_leader{job="bramble", instance="pi-1"}
@@ -112,7 +112,7 @@ tests:
           - labels: ALERTS{alertname="BrambleNoLeader", alertstate="firing", severity="critical", job="bramble"}
             value: 1
 
-  - name: bramble ends again and again
+  - name: bramble restarts repeatedly
     interval: 1m
     input_series:
       - series: process_start_time_seconds{job="bramble", instance="pi-1"}
@@ -128,7 +128,7 @@ tests:
               instance="pi-1"}
             value: 1
 
-  - name: low voltage for a moment, then never again
+  - name: a single undervoltage event fires an alert that later resolves
     interval: 1m
     input_series:
       - series: bramble_machine_undervoltage{job="bramble", instance="pi-1"}
@@ -147,10 +147,10 @@ tests:
         eval_time: 40m
         exp_samples: []
 
-  - name: too hot, slowed down, short of memory
+  - name: a node is overheating, throttled and low on memory
     interval: 1m
     input_series:
-      # 80 °C now and then is no reason to write again and again.
+      # A temperature that fluctuates around 80 °C must not make the alert flap.
       - series: bramble_machine_temperature_celsius{job="bramble", instance="pi-1"}
         values: '84x30 78x15 84x15'
       - series: bramble_machine_temperature_celsius{job="bramble", instance="pi-2"}
@@ -170,7 +170,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
-        exp_samples: &ill
+        exp_samples: &unhealthy
           - labels: >-
               ALERTS{alertname="BrambleTooHot", alertstate="firing", severity="warning", job="bramble",
               instance="pi-1"}
@@ -185,9 +185,9 @@ tests:
             value: 1
       - expr: ALERTS{alertstate="firing"}
         eval_time: 47m
-        exp_samples: *ill
+        exp_samples: *unhealthy
 
-  - name: a disk is nearly full, by its part or by its bytes
+  - name: a disk is nearly full, by percentage or by free bytes
     interval: 1m
     input_series:
       - series: bramble_machine_disk_bytes{job="bramble", instance="large"}
@@ -218,7 +218,7 @@ tests:
               instance="small"}
             value: 1
 
-  - name: a disk fills up, and another one gets a large image
+  - name: steady disk growth fires an alert, but loading a large image does not
     interval: 5m
     input_series:
       - series: bramble_machine_disk_free_bytes{job="bramble", instance="fills"}
@@ -232,7 +232,7 @@ tests:
           - labels: '{alertname="BrambleDiskFillsUp", instance="fills"}'
             value: 1
 
-  - name: much is written to a card every day, and to another one on one day only
+  - name: heavy daily writes fire an alert, but a single day of heavy writes does not
     interval: 5m
     input_series:
       - series: bramble_machine_disk_bytes{job="bramble", instance="busy"}
@@ -250,7 +250,7 @@ tests:
           - labels: '{alertname="BrambleDiskWearsOut", instance="busy"}'
             value: 1
 
-  - name: an app does not run, another one lacks an instance, and one is suspended
+  - name: one app is down, one is missing an instance, and one is suspended
     interval: 1m
     input_series:
       - series: bramble_app_instances_wanted{job="bramble", instance="pi-1", app="/none"}
@@ -280,7 +280,7 @@ tests:
               app="/some"}
             value: 1
 
-  - name: an alert about an app continues while the lead changes
+  - name: an app alert keeps firing during a leader change
     interval: 1m
     input_series:
       - series: bramble_app_instances_wanted{job="bramble", instance="pi-1", app="/none"}
@@ -299,7 +299,7 @@ tests:
           - labels: '{alertname="BrambleAppDown", alertstate="firing", severity="critical", job="bramble", app="/none"}'
             value: 41
 
-  - name: a job has failed until it succeeds
+  - name: a job alert fires until a run succeeds
     interval: 1m
     input_series:
       - series: bramble_problems{job="bramble", instance="pi-1", kind="job-failed"}
@@ -311,7 +311,7 @@ tests:
           - labels: '{alertname="BrambleJobFailed", alertstate="firing", severity="warning", job="bramble"}'
             value: 11
 
-  - name: an app fails again and again, one waits for room, and a new version for its owner
+  - name: one app fails repeatedly, one waits for capacity, and one awaits promotion
     interval: 1m
     input_series:
       - series: bramble_problems{job="bramble", instance="pi-1", kind="app-fails"}
@@ -339,7 +339,7 @@ tests:
           - labels: ALERTS{alertname="BrambleVersionWaits", alertstate="firing", severity="info", job="bramble"}
             value: 1
     alert_rule_test:
-      # The text names the app.
+      # The description includes the app ID.
       - eval_time: 28m
         alertname: BrambleAppFails
         exp_alerts:
@@ -354,7 +354,7 @@ tests:
                 `bramble logs APP --stderr` shows the app's output. `bramble rollback APP` rolls back to the last
                 working version.
 
-  - name: requests fail at two nodes together, and a few of a quiet app
+  - name: request errors are summed across nodes, and a few errors of a low-traffic app are ignored
     interval: 1m
     input_series:
       - series: bramble_http_requests_total{job="bramble", instance="pi-1", app="/web"}
@@ -382,7 +382,7 @@ tests:
               app="/web"}
             value: 1
 
-  - name: answers are slow
+  - name: responses are slow
     interval: 1m
     input_series:
       - series: bramble_http_request_duration_seconds_bucket{job="bramble", instance="pi-1", app="/slow", le="2.048"}
