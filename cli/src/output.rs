@@ -63,7 +63,7 @@ pub fn print_json(value: &Value) -> Result<()> {
 
 /// Prints `text` and ignores errors, because a node must keep running when its log disk is full.
 pub fn print_best_effort(text: &str) {
-    let _untold = print(text);
+    let _ignored = print(text);
 }
 
 /// An output stream of this process.

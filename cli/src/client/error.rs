@@ -87,7 +87,8 @@ impl ClientError {
         match body.get("details") {
             Some(Value::String(details)) => message.push_str(&format!(": {details}")),
             Some(Value::Array(details)) => {
-                let fields = details.iter().filter_map(|one| FieldError::deserialize(one).ok());
+                let fields =
+                    details.iter().filter_map(|detail| FieldError::deserialize(detail).ok());
                 message.extend(fields.map(|field| format!("\n  {}", describe(&field))));
             }
             _ => {}

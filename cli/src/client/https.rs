@@ -22,24 +22,24 @@ fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Erro
 ///
 /// # Errors
 /// The certificate is signed by another CA, or the handshake fails.
-pub async fn handshake(stream: TcpStream, authority: &str) -> io::Result<TlsStream<TcpStream>> {
-    let certificate = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(other)?;
+pub async fn handshake(stream: TcpStream, ca: &str) -> io::Result<TlsStream<TcpStream>> {
+    let certificate = CertificateDer::from_pem_slice(ca.as_bytes()).map_err(other)?;
     connect(stream, Arc::new(signed_by(certificate)?)).await
 }
 
-fn signed_by(authority: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
+fn signed_by(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
     let mut roots = RootCertStore::empty();
-    roots.add(authority.into_owned()).map_err(other)?;
+    roots.add(ca.into_owned()).map_err(other)?;
     let provider = Arc::new(default_provider());
     let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
     Ok(AnyNameVerifier(chain.map_err(other)?))
 }
 
 /// Returns the cluster's new CA (PEM), if the known CA cross-signed it.
-pub fn successor(stream: &TlsStream<TcpStream>, known: &str) -> Option<String> {
-    let known = CertificateDer::from_pem_slice(known.as_bytes()).ok()?;
+pub fn successor(stream: &TlsStream<TcpStream>, known_ca: &str) -> Option<String> {
+    let known_ca = CertificateDer::from_pem_slice(known_ca.as_bytes()).ok()?;
     let (node, chain) = stream.get_ref().1.peer_certificates()?.split_first()?;
-    let last = chain.last().filter(|last| **last != known)?;
+    let last = chain.last().filter(|last| **last != known_ca)?;
     let name = ServerName::IpAddress(stream.get_ref().0.peer_addr().ok()?.ip().into());
     let verifier = signed_by(last.clone()).ok()?;
     verifier.verify_server_cert(node, chain, &name, &[], UnixTime::now()).ok()?;
@@ -50,20 +50,20 @@ pub fn successor(stream: &TlsStream<TcpStream>, known: &str) -> Option<String> {
 ///
 /// # Errors
 /// The fingerprint differs, or the handshake fails.
-pub async fn fetch_pinned_ca(stream: TcpStream, wanted: &str) -> io::Result<String> {
-    let authority = fetch_unverified_ca(stream).await?;
-    match is_fingerprint(&authority, wanted) {
-        true => Ok(certificate_pem(&authority)),
-        false => Err(other(format!("the CA's fingerprint is {}", fingerprint(&authority)))),
+pub async fn fetch_pinned_ca(stream: TcpStream, expected: &str) -> io::Result<String> {
+    let ca = fetch_unverified_ca(stream).await?;
+    match is_fingerprint(&ca, expected) {
+        true => Ok(certificate_pem(&ca)),
+        false => Err(other(format!("the CA's fingerprint is {}", fingerprint(&ca)))),
     }
 }
 
 /// Returns whether a certificate (DER) has the given fingerprint, ignoring formatting.
-pub fn is_fingerprint(certificate: &[u8], wanted: &str) -> bool {
+pub fn is_fingerprint(certificate: &[u8], expected: &str) -> bool {
     let digits = |text: &str| {
         text.chars().filter(char::is_ascii_hexdigit).collect::<String>().to_ascii_lowercase()
     };
-    digits(wanted) == digits(&fingerprint(certificate))
+    digits(expected) == digits(&fingerprint(certificate))
 }
 
 /// Returns the CA certificate (DER) that a node presents, unverified. The user must verify it.

@@ -56,8 +56,8 @@ impl Target {
         if let Some(url) = url {
             return Ok(Self::from_url(url, &Logins::read()?)?);
         }
-        if let Some(own) = Self::socket(run_dir) {
-            return Ok(own);
+        if let Some(socket) = Self::socket(run_dir) {
+            return Ok(socket);
         }
         let login = Logins::read()?.logins.into_iter().next();
         let login = login.map(|login| Target::Https(login.into()));
@@ -117,15 +117,15 @@ fn variable(name: &str) -> Option<String> {
 /// # Errors
 /// The URL is not a valid API URL.
 pub fn address(url: &str) -> Result<(bool, String), ClientError> {
-    let bad = |reason: &str| ClientError::Url { url: url.into(), reason: reason.into() };
+    let invalid = |reason: &str| ClientError::Url { url: url.into(), reason: reason.into() };
     let text = if url.contains("://") { url.to_string() } else { format!("http://{url}") };
-    let uri: Uri = text.parse().map_err(|_| bad("malformed URL"))?;
+    let uri: Uri = text.parse().map_err(|_| invalid("malformed URL"))?;
     let secure = match uri.scheme_str() {
         Some("http") => false,
         Some("https") => true,
-        _ => return Err(bad("unsupported scheme; use https://HOST:PORT")),
+        _ => return Err(invalid("unsupported scheme; use https://HOST:PORT")),
     };
-    let host = uri.host().ok_or_else(|| bad("missing host"))?;
+    let host = uri.host().ok_or_else(|| invalid("missing host"))?;
     Ok((secure, format!("{host}:{}", uri.port_u16().unwrap_or(8080))))
 }
 
@@ -134,18 +134,18 @@ pub fn address(url: &str) -> Result<(bool, String), ClientError> {
 /// # Errors
 /// Returns the error of the last attempt.
 pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
-    ask: impl Fn() -> F,
+    request: impl Fn() -> F,
 ) -> Result<T, ClientError> {
     let since = Instant::now();
     loop {
-        match ask().await {
+        match request().await {
             Err(error)
                 if since.elapsed() < RETRY_TIMEOUT
                     && error.status().is_none_or(|status| status.is_server_error()) =>
             {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -171,9 +171,9 @@ impl Client {
 
     /// Creates a client that authenticates with a password, for a login that has no token yet.
     pub fn with_password(login: Login, password: &str) -> Self {
-        let both = BASE64_STANDARD.encode(format!("{}:{password}", login.user));
+        let credentials = BASE64_STANDARD.encode(format!("{}:{password}", login.user));
         let target = Target::Https(login.into());
-        Self { target, authorization: Some(format!("Basic {both}")) }
+        Self { target, authorization: Some(format!("Basic {credentials}")) }
     }
 
     /// Whether the client talks to the node on this host.
@@ -207,16 +207,16 @@ impl Client {
                 self.handshake(TokioIo::new(stream)).await
             }
             Target::Fingerprint { address, fingerprint } => {
-                let wrong = |source| ClientError::FingerprintMismatch {
+                let mismatch = |source| ClientError::FingerprintMismatch {
                     address: address.clone(),
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
-                let authority = https::fetch_pinned_ca(stream, fingerprint).await.map_err(wrong)?;
+                let ca = https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)?;
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                let stream = https::handshake(stream, &authority).await.map_err(wrong)?;
+                let stream = https::handshake(stream, &ca).await.map_err(mismatch)?;
                 self.handshake(TokioIo::new(stream)).await
             }
         }
@@ -255,11 +255,11 @@ impl Client {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(ClientError::Request)?;
-        let answer = sender.send_request(request);
+        let response = sender.send_request(request);
         // In hyper 1.12, a request can hang forever if its connection closes while the sender is
         // still alive.
         drop(sender);
-        answer.await.map_err(ClientError::Http)
+        response.await.map_err(ClientError::Http)
     }
 
     /// Sends an optional JSON body and returns the JSON response.
@@ -283,10 +283,10 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        kind: &str,
+        content_type: &str,
         body: &[u8],
     ) -> Result<Value, ClientError> {
-        self.request_json(method, path, kind, body).await.map(|(_, value)| value)
+        self.request_json(method, path, content_type, body).await.map(|(_, value)| value)
     }
 
     /// Sends JSON and returns the response headers and JSON body.
@@ -306,17 +306,17 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        kind: &str,
+        content_type: &str,
         body: &[u8],
     ) -> Result<(HeaderMap, Value), ClientError> {
-        let headers = [("Content-Type", kind), ("Accept", "application/json")];
-        let answer = self.open(method, path, &headers, full_body(body)).await?;
-        let (status, head) = (answer.status(), answer.headers().clone());
-        let bytes = answer.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
+        let headers = [("Content-Type", content_type), ("Accept", "application/json")];
+        let response = self.open(method, path, &headers, full_body(body)).await?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
         let by_token = self.authorization.as_ref().is_some_and(|sent| sent.starts_with("Bearer "));
         if status.is_success() {
-            Ok((head, value))
+            Ok((headers, value))
         } else if status == StatusCode::UNAUTHORIZED && by_token {
             let target = self.target.name();
             Err(match variable(TOKEN_VARIABLE) {
@@ -339,9 +339,9 @@ pub fn full_body(bytes: &[u8]) -> Body {
 }
 
 /// Converts an error response to a streaming request into an error.
-pub async fn response_error(answer: Response<Incoming>) -> ClientError {
-    let status: StatusCode = answer.status();
-    match answer.into_body().collect().await {
+pub async fn response_error(response: Response<Incoming>) -> ClientError {
+    let status: StatusCode = response.status();
+    match response.into_body().collect().await {
         Ok(body) => {
             let bytes = body.to_bytes();
             let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);

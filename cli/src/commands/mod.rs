@@ -211,33 +211,35 @@ pub enum ClientCommand {
 }
 
 /// Runs a client command and returns the process exit code.
-pub async fn run(common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
-    let client = common.client()?;
-    let looks = matches!(
-        verb,
+pub async fn run(global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
+    let client = global.client()?;
+    let has_local_fallback = matches!(
+        command,
         ClientCommand::Apps
             | ClientCommand::Status
             | ClientCommand::Logs(_)
             | ClientCommand::Exec(_)
     );
-    let app = verb.app().map(str::to_string);
-    let maybe_job = match &verb {
+    let app = command.app().map(str::to_string);
+    let maybe_job = match &command {
         ClientCommand::Logs(args) => Some(args.task.clone()),
         ClientCommand::Rm(args) => Some(args.app.app().to_string()),
         _ => None,
     };
-    let outcome = match (dispatch(&client, common, verb).await, maybe_job) {
+    let outcome = match (dispatch(&client, global, command).await, maybe_job) {
         (Err(error), Some(name)) => {
             Err(workloads::not_found_hints::with_job_hint(&client, &name, error).await)
         }
         (outcome, _) => outcome,
     };
     match (outcome, app) {
-        (Err(error), _) if looks => Err(workloads::stale::with_hint(&client, error).await),
+        (Err(error), _) if has_local_fallback => {
+            Err(workloads::stale::with_hint(&client, error).await)
+        }
         (Err(error), Some(app)) => {
             Err(workloads::not_found_hints::with_hint(&client, &app, error).await)
         }
-        (done, _) => done,
+        (result, _) => result,
     }
 }
 
@@ -255,58 +257,58 @@ impl ClientCommand {
     }
 }
 
-async fn dispatch(client: &Client, common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
-    match verb {
-        ClientCommand::Deploy(args) => deployment::deploy::run(client, common, args).await,
-        ClientCommand::Run(args) => deployment::docker::run(client, common, args).await,
-        ClientCommand::Jobs(args) => batch::jobs::list(client, common, args).await,
-        ClientCommand::Job(verb) => batch::jobs::run(client, common, verb).await,
-        ClientCommand::Settings(args) => cluster::settings::run(client, common, args).await,
-        ClientCommand::Apps => workloads::apps::list(client, common).await,
-        ClientCommand::Pods => workloads::pods::list(client, common).await,
-        ClientCommand::Ps(args) => workloads::ps::run(client, common, args).await,
+async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
+    match command {
+        ClientCommand::Deploy(args) => deployment::deploy::run(client, global, args).await,
+        ClientCommand::Run(args) => deployment::docker::run(client, global, args).await,
+        ClientCommand::Jobs(args) => batch::jobs::list(client, global, args).await,
+        ClientCommand::Job(command) => batch::jobs::run(client, global, command).await,
+        ClientCommand::Settings(args) => cluster::settings::run(client, global, args).await,
+        ClientCommand::Apps => workloads::apps::list(client, global).await,
+        ClientCommand::Pods => workloads::pods::list(client, global).await,
+        ClientCommand::Ps(args) => workloads::ps::run(client, global, args).await,
         ClientCommand::Logs(args) => workloads::logs::run(client, args).await,
         ClientCommand::Exec(args) => workloads::exec::run(client, args).await,
-        ClientCommand::Scale(args) => workloads::apps::scale(client, common, args).await,
-        ClientCommand::Restart(args) => workloads::apps::restart(client, common, args).await,
-        ClientCommand::Rollback(args) => deployment::rollback::run(client, common, args).await,
-        ClientCommand::Versions(args) => workloads::versions::run(client, common, args).await,
+        ClientCommand::Scale(args) => workloads::apps::scale(client, global, args).await,
+        ClientCommand::Restart(args) => workloads::apps::restart(client, global, args).await,
+        ClientCommand::Rollback(args) => deployment::rollback::run(client, global, args).await,
+        ClientCommand::Versions(args) => workloads::versions::run(client, global, args).await,
         ClientCommand::Deployments(args) => {
-            deployment::deployments::run(client, common, args).await
+            deployment::deployments::run(client, global, args).await
         }
-        ClientCommand::Promote(args) => deployment::rollouts::promote(client, common, args).await,
-        ClientCommand::Withdraw(args) => deployment::rollouts::withdraw(client, common, args).await,
-        ClientCommand::Why(args) => workloads::why::run(client, common, args).await,
-        ClientCommand::Rm(args) => workloads::apps::remove(client, common, args).await,
-        ClientCommand::Load(args) => data::images::load(client, common, args).await,
-        ClientCommand::Images(args) => data::images::run(client, common, args).await,
-        ClientCommand::Agents(args) => cluster::agents::run(client, common, args).await,
-        ClientCommand::Drain(args) => cluster::drain::drain(client, common, args).await,
-        ClientCommand::Os(args) => os::run(client, common, args).await,
-        ClientCommand::Undrain(args) => cluster::drain::undrain(client, common, args).await,
-        ClientCommand::Status => cluster::status::run(client, common).await,
-        ClientCommand::Top(args) => diagnostics::top::run(client, common, args).await,
-        ClientCommand::Events(args) => diagnostics::events::run(client, common, args).await,
-        ClientCommand::Support(args) => diagnostics::support::run(client, common, args).await,
-        ClientCommand::Ca(args) => access::ca::run(client, common, args).await,
-        ClientCommand::Login(args) => access::login::run(common, args).await,
-        ClientCommand::Logout(args) => access::login::logout(common, args).await,
-        ClientCommand::History(args) => workloads::history::run(client, common, args).await,
-        ClientCommand::User(args) => access::user::run(client, common, args).await,
-        ClientCommand::Certificates => access::certificates::run(client, common).await,
-        ClientCommand::Haproxy(args) => cluster::haproxy::run(client, common, args).await,
-        ClientCommand::Traffic(args) => diagnostics::traffic::run(common, args).await,
-        ClientCommand::Doctor => diagnostics::doctor::run(client, common).await,
-        ClientCommand::Secret(args) => access::secret::run(client, common, args).await,
-        ClientCommand::Volume(args) => data::volumes::run(client, common, args).await,
+        ClientCommand::Promote(args) => deployment::rollouts::promote(client, global, args).await,
+        ClientCommand::Withdraw(args) => deployment::rollouts::withdraw(client, global, args).await,
+        ClientCommand::Why(args) => workloads::why::run(client, global, args).await,
+        ClientCommand::Rm(args) => workloads::apps::remove(client, global, args).await,
+        ClientCommand::Load(args) => data::images::load(client, global, args).await,
+        ClientCommand::Images(args) => data::images::run(client, global, args).await,
+        ClientCommand::Agents(args) => cluster::agents::run(client, global, args).await,
+        ClientCommand::Drain(args) => cluster::drain::drain(client, global, args).await,
+        ClientCommand::Os(args) => os::run(client, global, args).await,
+        ClientCommand::Undrain(args) => cluster::drain::undrain(client, global, args).await,
+        ClientCommand::Status => cluster::status::run(client, global).await,
+        ClientCommand::Top(args) => diagnostics::top::run(client, global, args).await,
+        ClientCommand::Events(args) => diagnostics::events::run(client, global, args).await,
+        ClientCommand::Support(args) => diagnostics::support::run(client, global, args).await,
+        ClientCommand::Ca(args) => access::ca::run(client, global, args).await,
+        ClientCommand::Login(args) => access::login::run(global, args).await,
+        ClientCommand::Logout(args) => access::login::logout(global, args).await,
+        ClientCommand::History(args) => workloads::history::run(client, global, args).await,
+        ClientCommand::User(args) => access::user::run(client, global, args).await,
+        ClientCommand::Certificates => access::certificates::run(client, global).await,
+        ClientCommand::Haproxy(args) => cluster::haproxy::run(client, global, args).await,
+        ClientCommand::Traffic(args) => diagnostics::traffic::run(global, args).await,
+        ClientCommand::Doctor => diagnostics::doctor::run(client, global).await,
+        ClientCommand::Secret(args) => access::secret::run(client, global, args).await,
+        ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
-        ClientCommand::Stop(args) => workloads::apps::stop(client, common, args).await,
-        ClientCommand::Start(args) => workloads::apps::start(client, common, args).await,
-        ClientCommand::Nodes => cluster::nodes::list(client, common).await,
-        ClientCommand::Masters => cluster::members::masters(client, common).await,
-        ClientCommand::RmNode(args) => cluster::members::remove(client, common, args).await,
-        ClientCommand::Token(args) => cluster::members::token(client, common, args).await,
-        ClientCommand::Backup(args) => cluster::backup::run(client, common, args).await,
+        ClientCommand::Stop(args) => workloads::apps::stop(client, global, args).await,
+        ClientCommand::Start(args) => workloads::apps::start(client, global, args).await,
+        ClientCommand::Nodes => cluster::nodes::list(client, global).await,
+        ClientCommand::Masters => cluster::members::masters(client, global).await,
+        ClientCommand::RmNode(args) => cluster::members::remove(client, global, args).await,
+        ClientCommand::Token(args) => cluster::members::token(client, global, args).await,
+        ClientCommand::Backup(args) => cluster::backup::run(client, global, args).await,
     }
 }
 

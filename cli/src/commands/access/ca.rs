@@ -17,20 +17,20 @@ pub struct CaArgs {
     fingerprint: bool,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: CaArgs) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/https-authority").await.context(
+pub async fn run(client: &Client, global: &GlobalArgs, args: CaArgs) -> Result<u8> {
+    let response: Value = client.get("/v1/bramble/https-authority").await.context(
         "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
              the cluster has a user",
     )?;
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let authority: HttpsAuthority =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+    let ca: HttpsAuthority =
+        serde_json::from_value(response).context("failed to parse the response")?;
     match args.fingerprint {
-        true => print(&format!("{}\n", fingerprint(&certificate_der(&authority.certificate)?)))?,
-        false => print(&authority.certificate)?,
+        true => print(&format!("{}\n", fingerprint(&certificate_der(&ca.certificate)?)))?,
+        false => print(&ca.certificate)?,
     }
     Ok(0)
 }

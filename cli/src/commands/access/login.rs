@@ -40,22 +40,22 @@ pub struct LogoutArgs {
     node: Option<String>,
 }
 
-pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
+pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     let (_, address) = address(&args.node)?;
     let stream = bramble_net::connect(&address)
         .await
         .with_context(|| format!("cannot connect to bramble at {address}"))?;
-    let authority = fetch_unverified_ca(stream).await.with_context(|| {
+    let ca = fetch_unverified_ca(stream).await.with_context(|| {
         format!(
             "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
              (`bramble user add`)"
         )
     })?;
-    let shown = fingerprint(&authority);
+    let presented = fingerprint(&ca);
     match &args.fingerprint {
-        Some(given) if is_fingerprint(&authority, given) => {}
-        Some(_) => bail!("CA fingerprint mismatch: the server presented {shown}"),
-        None => confirm(&address, &shown)?,
+        Some(given) if is_fingerprint(&ca, given) => {}
+        Some(_) => bail!("CA fingerprint mismatch: the server presented {presented}"),
+        None => confirm(&address, &presented)?,
     }
     let user = match args.user {
         Some(user) => user,
@@ -72,32 +72,33 @@ pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
     // Add a random part, because two hosts may have the same name.
-    let own = RandomState::new().build_hasher().finish() as u32;
-    let token_name = format!("login-{own:08x}-{host}");
+    let suffix = RandomState::new().build_hasher().finish() as u32;
+    let token_name = format!("login-{suffix:08x}-{host}");
     let token_name: String = token_name.chars().map(allowed).take(64).collect();
     let mut login = Login {
         address: address.clone(),
         user: user.clone(),
         token_name: token_name.clone(),
         token: String::new(),
-        authority: certificate_pem(&authority),
+        authority: certificate_pem(&ca),
     };
     let client = Client::with_password(login.clone(), &password);
     let path = format!("/v1/bramble/whoami/tokens/{token_name}");
     let body = format!(r#"{{"days": {DAYS}}}"#);
-    let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
+    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
+    let token: NewToken =
+        serde_json::from_value(response).context("failed to parse the response")?;
     login.token = token.token;
     let mut logins = Logins::read()?;
-    if let Some(before) = logins.at(&address) {
+    if let Some(previous) = logins.at(&address) {
         // Revoke the previous token. If that fails, it expires eventually.
-        let path = format!("/v1/bramble/whoami/tokens/{}", before.token_name);
-        let client = Client::new(Target::Https(before.clone().into()));
+        let path = format!("/v1/bramble/whoami/tokens/{}", previous.token_name);
+        let client = Client::new(Target::Https(previous.clone().into()));
         let _ = client.call(Method::DELETE, &path, None).await;
     }
     logins.put(login.clone());
     logins.write()?;
-    if !common.json {
+    if !global.json {
         let who = Client::new(Target::Https(login.into())).get("/v1/bramble/whoami").await?;
         let who: WhoAmI = serde_json::from_value(who).context("failed to parse the response")?;
         let who = who.user.unwrap_or(user);
@@ -108,7 +109,7 @@ pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     Ok(0)
 }
 
-pub async fn logout(common: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
+pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     let mut logins = Logins::read()?;
     let known = match &args.node {
         Some(url) => logins.at(&address(url)?.1),
@@ -123,32 +124,32 @@ pub async fn logout(common: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     removed.with_context(|| {
         format!("removed the local login, but failed to revoke its token at {address}")
     })?;
-    if !common.json {
+    if !global.json {
         print(&format!("logged out of https://{address}\n"))?;
     }
     Ok(0)
 }
 
-fn confirm(address: &str, shown: &str) -> Result<()> {
+fn confirm(address: &str, presented: &str) -> Result<()> {
     if !stdin().is_terminal() {
         bail!(
             "--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
              on a node to get it"
         );
     }
-    let question = format!(
-        "The CA of {address} has the fingerprint\n  {shown}\nDoes it match the output of \
+    let message = format!(
+        "The CA of {address} has the fingerprint\n  {presented}\nDoes it match the output of \
          `bramble ca --fingerprint` on a cluster node? [y/N] "
     );
-    match prompt_line(&question)?.to_ascii_lowercase().as_str() {
+    match prompt_line(&message)?.to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => bail!("not logged in"),
     }
 }
 
-fn prompt_line(question: &str) -> Result<String> {
+fn prompt_line(message: &str) -> Result<String> {
     let mut prompt = stderr();
-    write!(prompt, "{question}")
+    write!(prompt, "{message}")
         .and_then(|()| prompt.flush())
         .context("failed to write the prompt")?;
     let mut line = String::new();
@@ -162,9 +163,9 @@ mod tests {
 
     #[test]
     fn fingerprint_comparison_ignores_formatting() {
-        let shown = fingerprint(b"a");
-        assert!(shown.starts_with("CA:97:81:12:") && shown.len() == 95, "{shown}");
-        assert!(is_fingerprint(b"a", &shown.replace(':', "").to_lowercase()));
-        assert!(!is_fingerprint(b"b", &shown));
+        let presented = fingerprint(b"a");
+        assert!(presented.starts_with("CA:97:81:12:") && presented.len() == 95, "{presented}");
+        assert!(is_fingerprint(b"a", &presented.replace(':', "").to_lowercase()));
+        assert!(!is_fingerprint(b"b", &presented));
     }
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args, Debug)]
 pub struct SecretArgs {
     #[command(subcommand)]
-    verb: SecretCommand,
+    command: SecretCommand,
 }
 
 #[derive(Subcommand, Debug)]
@@ -54,11 +54,11 @@ struct RemoveArgs {
     force: bool,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: SecretArgs) -> Result<u8> {
-    match args.verb {
-        SecretCommand::Put(args) => put(client, common, args).await,
-        SecretCommand::Ls => list(client, common).await,
-        SecretCommand::Rm(args) => remove(client, common, &args).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: SecretArgs) -> Result<u8> {
+    match args.command {
+        SecretCommand::Put(args) => put(client, global, args).await,
+        SecretCommand::Ls => list(client, global).await,
+        SecretCommand::Rm(args) => remove(client, global, &args).await,
     }
 }
 
@@ -66,11 +66,12 @@ fn path(name: &str) -> String {
     format!("/v1/bramble/secrets/{}", encode(name.trim_start_matches('/')))
 }
 
-async fn put(client: &Client, common: &GlobalArgs, args: PutArgs) -> Result<u8> {
+async fn put(client: &Client, global: &GlobalArgs, args: PutArgs) -> Result<u8> {
     let value = value(&args.name, args.file.as_deref()).await?;
-    let kind = "application/octet-stream";
-    let answer = client.send(Method::PUT, &path(&args.name), kind, value.expose()).await?;
-    let view = print_or_parse(common, answer)?;
+    let content_type = "application/octet-stream";
+    let response =
+        client.send(Method::PUT, &path(&args.name), content_type, value.expose()).await?;
+    let view = print_or_parse(global, response)?;
     if let Some(view) = view {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {
@@ -115,13 +116,14 @@ fn read_bounded(from: impl Read) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/secrets").await?;
-    if common.json {
-        print_json(&answer)?;
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response: Value = client.get("/v1/bramble/secrets").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let all: Secrets = serde_json::from_value(answer).context("failed to parse the secret list")?;
+    let all: Secrets =
+        serde_json::from_value(response).context("failed to parse the secret list")?;
     let mut table = Table::new(&["NAME", "VERSION", "CHANGED", "APPS"]);
     for view in all.secrets {
         let jobs = view.jobs.iter().map(|job| format!("job:{job}"));
@@ -133,10 +135,10 @@ async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-async fn remove(client: &Client, common: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
+async fn remove(client: &Client, global: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
     let path = path(&args.name) + if args.force { "?force=true" } else { "" };
-    let answer = client.call(Method::DELETE, &path, None).await?;
-    if let Some(view) = print_or_parse(common, answer)? {
+    let response = client.call(Method::DELETE, &path, None).await?;
+    if let Some(view) = print_or_parse(global, response)? {
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
@@ -156,12 +158,12 @@ async fn remove(client: &Client, common: &GlobalArgs, args: &RemoveArgs) -> Resu
 }
 
 /// Prints the response with `--json`; otherwise returns it for text output.
-fn print_or_parse(common: &GlobalArgs, answer: Value) -> Result<Option<SecretView>> {
-    if common.json {
-        print_json(&answer)?;
+fn print_or_parse(global: &GlobalArgs, response: Value) -> Result<Option<SecretView>> {
+    if global.json {
+        print_json(&response)?;
         return Ok(None);
     }
-    Ok(Some(serde_json::from_value(answer).context("failed to parse the response")?))
+    Ok(Some(serde_json::from_value(response).context("failed to parse the response")?))
 }
 
 #[cfg(test)]
@@ -181,11 +183,11 @@ mod tests {
         std::fs::write(&file, b"a\0\n").expect("writes");
         assert_eq!(value("n", Some(&file)).await.expect("reads").expose(), b"a\0\n");
         std::fs::write(&file, b"").expect("writes");
-        let told =
+        let error_for =
             async |file: &Path| format!("{:#}", value("n", Some(file)).await.expect_err("refused"));
-        assert!(told(&file).await.contains("empty"));
+        assert!(error_for(&file).await.contains("empty"));
         std::fs::write(&file, vec![1; SECRET_BYTES_MAX + 1]).expect("writes");
-        assert!(told(&file).await.contains("65536 bytes"));
-        assert!(told(&dir.path().join("absent")).await.contains("read from a file"));
+        assert!(error_for(&file).await.contains("65536 bytes"));
+        assert!(error_for(&dir.path().join("absent")).await.contains("read from a file"));
     }
 }

@@ -22,7 +22,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Args, Debug)]
 pub struct UserArgs {
     #[command(subcommand)]
-    verb: UserCommand,
+    command: UserCommand,
 }
 
 #[derive(Subcommand, Debug)]
@@ -106,20 +106,20 @@ struct TokenNameArgs {
     name: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: UserArgs) -> Result<u8> {
-    match args.verb {
-        UserCommand::Add(args) => add(client, common, args).await,
-        UserCommand::Ls => list(client, common).await,
-        UserCommand::Passwd(args) => passwd(client, common, args.name).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result<u8> {
+    match args.command {
+        UserCommand::Add(args) => add(client, global, args).await,
+        UserCommand::Ls => list(client, global).await,
+        UserCommand::Passwd(args) => passwd(client, global, args.name).await,
         UserCommand::Rm(args) => {
             client.call(Method::DELETE, &path(&args.name), None).await?;
-            done(common, &format!("removed user {}\n", args.name))
+            done(global, &format!("removed user {}\n", args.name))
         }
-        UserCommand::Token(args) => token(client, common, args).await,
+        UserCommand::Token(args) => token(client, global, args).await,
         UserCommand::RmToken(args) => {
             let path = token_path(client, &args.user, &args.name).await?;
             client.call(Method::DELETE, &path, None).await?;
-            done(common, &format!("revoked token {} of user {}\n", args.name, args.user))
+            done(global, &format!("revoked token {} of user {}\n", args.name, args.user))
         }
     }
 }
@@ -136,8 +136,8 @@ async fn whoami(client: &Client) -> Result<WhoAmI> {
 /// Returns the API path of a token. A user's own tokens are under `whoami`, which does not require
 /// the admin role.
 async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> {
-    let own = whoami(client).await?.user.as_deref() == Some(user);
-    let owner = if own { "/v1/bramble/whoami".into() } else { path(user) };
+    let is_self = whoami(client).await?.user.as_deref() == Some(user);
+    let owner = if is_self { "/v1/bramble/whoami".into() } else { path(user) };
     Ok(format!("{owner}/tokens/{}", encode(token)))
 }
 
@@ -150,14 +150,14 @@ async fn users(client: &Client) -> Result<Value> {
     Ok(json!({ "users": [client.get("/v1/bramble/whoami/tokens").await?] }))
 }
 
-fn done(common: &GlobalArgs, text: &str) -> Result<u8> {
-    if !common.json {
+fn done(global: &GlobalArgs, text: &str) -> Result<u8> {
+    if !global.json {
         print(text)?;
     }
     Ok(0)
 }
 
-async fn add(client: &Client, common: &GlobalArgs, args: AddArgs) -> Result<u8> {
+async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> {
     let known = user(client, &args.name).await?.is_some();
     if known && args.rights.is_empty() && !args.no_password {
         bail!(
@@ -178,13 +178,14 @@ async fn add(client: &Client, common: &GlobalArgs, args: AddArgs) -> Result<u8> 
         change["password"] = password(&args.name).await?.into();
     }
     let body = serde_json::to_vec(&change)?;
-    let answer = client.call(Method::PUT, &path(&args.name), Some(&body)).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.call(Method::PUT, &path(&args.name), Some(&body)).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let user: UserView = serde_json::from_value(answer).context("failed to parse the response")?;
-    done(common, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
+    let user: UserView =
+        serde_json::from_value(response).context("failed to parse the response")?;
+    done(global, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
 }
 
 async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
@@ -194,21 +195,21 @@ async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
 }
 
 /// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
-fn parse_roles(words: &[String]) -> Result<Value> {
+fn parse_roles(specs: &[String]) -> Result<Value> {
     const ROLES: [&str; 3] = ["view", "operate", "admin"];
     let mut rights: BTreeMap<String, usize> = BTreeMap::new();
-    for word in words {
-        let (grade, group) = word.split_once(':').unwrap_or((word, "/"));
-        let Some(grade) = ROLES.iter().position(|known| *known == grade) else {
+    for spec in specs {
+        let (role, group) = spec.split_once(':').unwrap_or((spec, "/"));
+        let Some(role) = ROLES.iter().position(|known| *known == role) else {
             bail!(
-                "invalid role {word:?}: expected view, operate or admin, optionally with a \
+                "invalid role {spec:?}: expected view, operate or admin, optionally with a \
                  group, such as operate:/shop"
             );
         };
         let known = rights.entry(format!("/{}", group.trim_matches('/'))).or_default();
-        *known = grade.max(*known);
+        *known = role.max(*known);
     }
-    Ok(rights.into_iter().map(|(group, grade)| (group, ROLES[grade])).collect())
+    Ok(rights.into_iter().map(|(group, role)| (group, ROLES[role])).collect())
 }
 
 /// Validates a user or token name against the API's rules.
@@ -220,28 +221,28 @@ fn user_name(text: &str) -> Result<String, &'static str> {
 }
 
 fn format_roles(user: &UserView) -> String {
-    let right = |(group, grade): (&GroupId, &Role)| {
-        let grade = format!("{grade:?}").to_lowercase();
-        if group.is_root() { grade } else { format!("{grade}:{group}") }
+    let format_role = |(group, role): (&GroupId, &Role)| {
+        let role = format!("{role:?}").to_lowercase();
+        if group.is_root() { role } else { format!("{role}:{group}") }
     };
-    user.rights.iter().map(right).collect::<Vec<_>>().join(" ")
+    user.rights.iter().map(format_role).collect::<Vec<_>>().join(" ")
 }
 
-async fn passwd(client: &Client, common: &GlobalArgs, name: Option<String>) -> Result<u8> {
-    let own = whoami(client).await?.user;
-    let Some(name) = name.filter(|name| Some(name) != own.as_ref()) else {
-        let Some(own) = own else { bail!("not logged in; specify a user name") };
-        let mut change = json!({ "password": password(&own).await? });
+async fn passwd(client: &Client, global: &GlobalArgs, name: Option<String>) -> Result<u8> {
+    let current_user = whoami(client).await?.user;
+    let Some(name) = name.filter(|name| Some(name) != current_user.as_ref()) else {
+        let Some(current_user) = current_user else { bail!("not logged in; specify a user name") };
+        let mut change = json!({ "password": password(&current_user).await? });
         change["currentPassword"] = current_password().await?.into();
         client.call(Method::PUT, "/v1/bramble/whoami", Some(&serde_json::to_vec(&change)?)).await?;
-        return done(common, "password changed; run `bramble login` again\n");
+        return done(global, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
         bail!("user '{name}' does not exist. Create it with `bramble user add`");
     }
     let body = serde_json::to_vec(&json!({ "password": password(&name).await? }))?;
     client.call(Method::PUT, &path(&name), Some(&body)).await?;
-    done(common, &format!("changed the password of {name}\n"))
+    done(global, &format!("changed the password of {name}\n"))
 }
 
 /// Prompts twice for a new password, or reads one line from a pipe.
@@ -270,7 +271,7 @@ fn piped_line() -> Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_string())
 }
 
-async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<u8> {
+async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
     if tokens.iter().any(|token| token.name == args.name) {
         bail!(
@@ -285,20 +286,21 @@ async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<
     if args.confirm_password {
         body["currentPassword"] = current_password().await?.into();
     }
-    let answer = client.call(Method::PUT, &path, Some(&serde_json::to_vec(&body)?)).await?;
+    let response = client.call(Method::PUT, &path, Some(&serde_json::to_vec(&body)?)).await?;
     let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
-    if let Some(end) = answer["expiresAt"].as_str()
+    if let Some(end) = response["expiresAt"].as_str()
         && lifetime.is_none_or(|lifetime| expires_sooner(end, lifetime))
     {
         note!(
             "note: the token expires with your login, at {end}. Use --confirm-password to avoid that"
         );
     }
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
+    let token: NewToken =
+        serde_json::from_value(response).context("failed to parse the response")?;
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }
@@ -309,13 +311,13 @@ fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
     timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)
 }
 
-async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer = users(client).await?;
-    if common.json {
-        print_json(&answer)?;
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response = users(client).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let all: Users = serde_json::from_value(answer).context("failed to parse the user list")?;
+    let all: Users = serde_json::from_value(response).context("failed to parse the user list")?;
     let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
     for user in &all.users {
         let tokens = user.tokens.iter().map(|token| match &token.expires_at {
@@ -337,14 +339,14 @@ mod tests {
     #[test]
     fn parses_roles_with_optional_groups() {
         let of =
-            |words: &[&str]| parse_roles(&words.iter().map(|w| w.to_string()).collect::<Vec<_>>());
+            |specs: &[&str]| parse_roles(&specs.iter().map(|w| w.to_string()).collect::<Vec<_>>());
         assert_eq!(of(&["view"]).expect("right"), json!({"/": "view"}));
         let both = of(&["operate:/shop/", "view"]).expect("right");
         assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
         let highest = of(&["operate:/shop", "view:shop"]).expect("right");
         assert_eq!(highest, json!({"/shop": "operate"}));
-        for wrong in ["all", "View", "/shop", ""] {
-            assert!(of(&[wrong]).is_err(), "{wrong}");
+        for invalid in ["all", "View", "/shop", ""] {
+            assert!(of(&[invalid]).is_err(), "{invalid}");
         }
     }
 }

@@ -43,7 +43,8 @@ pub enum JobCommand {
         #[arg(value_parser = crate::commands::name)]
         job: String,
         /// Only show runs whose state, node, message or time contains this text
-        word: Option<String>,
+        #[arg(value_name = "WORD")]
+        filter: Option<String>,
     },
     /// Print the output of a job's latest run
     Logs {
@@ -89,12 +90,12 @@ pub enum JobCommand {
 }
 
 /// Runs `bramble jobs`.
-pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Result<u8> {
-    let answer = client.get("/v1/bramble/jobs").await?;
+pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Result<u8> {
+    let response = client.get("/v1/bramble/jobs").await?;
     let jobs: Vec<JobSummary> =
-        serde_json::from_value(answer.clone()).context("failed to parse the response")?;
+        serde_json::from_value(response.clone()).context("failed to parse the response")?;
     let shown = jobs.iter().filter(|job| args.all || !job.single);
-    if common.json {
+    if global.json {
         print_json(&serde_json::to_value(shown.collect::<Vec<_>>())?)?;
         return Ok(0);
     }
@@ -114,8 +115,8 @@ pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Resul
 }
 
 /// Joins arguments with shell quoting.
-fn quoted(words: &[String]) -> Result<String> {
-    shlex::try_join(words.iter().map(String::as_str)).context("an argument contains a NUL byte")
+fn quoted(arguments: &[String]) -> Result<String> {
+    shlex::try_join(arguments.iter().map(String::as_str)).context("an argument contains a NUL byte")
 }
 
 async fn all(client: &Client) -> Result<Vec<JobSummary>> {
@@ -172,19 +173,19 @@ fn until(time: &str) -> String {
 }
 
 /// Runs a `bramble job` subcommand.
-pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Result<u8> {
-    match verb {
+pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> Result<u8> {
+    match command {
         JobCommand::Run { job, detach, arguments } => {
             let path =
                 format!("{}/runs?arguments={}", runs::path(&job), encode(&quoted(&arguments)?));
-            let answer = client.call(Method::POST, &path, None).await?;
-            if common.json {
-                print_json(&answer)?;
+            let response = client.call(Method::POST, &path, None).await?;
+            if global.json {
+                print_json(&response)?;
             }
             let started: RunStarted =
-                serde_json::from_value(answer).context("failed to parse the response")?;
+                serde_json::from_value(response).context("failed to parse the response")?;
             if detach {
-                if !common.json {
+                if !global.json {
                     print(&format!(
                         "started {job}. Follow its output with `bramble job logs {job} -f`\n"
                     ))?;
@@ -193,7 +194,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
             }
             runs::attach(client, &started).await
         }
-        JobCommand::History { job, word } => history(client, common, &job, word).await,
+        JobCommand::History { job, filter } => history(client, global, &job, filter).await,
         JobCommand::Logs { job, run, follow, tail } => {
             let task = task_of(client, &job, run.as_deref()).await?;
             logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
@@ -205,8 +206,8 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
             print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
             Ok(0)
         }
-        JobCommand::Disable { job } => set_disabled(client, common, &job, true).await,
-        JobCommand::Enable { job } => set_disabled(client, common, &job, false).await,
+        JobCommand::Disable { job } => set_disabled(client, global, &job, true).await,
+        JobCommand::Enable { job } => set_disabled(client, global, &job, false).await,
         JobCommand::Kill { job } => {
             client.call(Method::DELETE, &format!("{}/runs", runs::path(&job)), None).await?;
             print("killed\n")?;
@@ -216,10 +217,12 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
             let before = all(client).await?;
             client.call(Method::DELETE, &runs::path(&job), None).await?;
             print("removed\n")?;
-            let waited = |other: &&JobSummary| {
-                before.iter().any(|one| one.name == other.name && one.parents.contains(&job))
+            let was_dependent = |other: &&JobSummary| {
+                before.iter().any(|candidate| {
+                    candidate.name == other.name && candidate.parents.contains(&job)
+                })
             };
-            for other in all(client).await?.iter().filter(waited) {
+            for other in all(client).await?.iter().filter(was_dependent) {
                 print(&format!(
                     "{} depended on this job and now starts {}\n",
                     other.name,
@@ -233,14 +236,14 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
 
 async fn set_disabled(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     job: &str,
     disabled: bool,
 ) -> Result<u8> {
     let body = format!(r#"{{"disabled": {disabled}}}"#);
-    let answer = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
-    match common.json {
-        true => print_json(&answer)?,
+    let response = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
+    match global.json {
+        true => print_json(&response)?,
         false => print(if disabled { "disabled\n" } else { "enabled\n" })?,
     }
     Ok(0)
@@ -248,12 +251,12 @@ async fn set_disabled(
 
 async fn history(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     job: &str,
-    word: Option<String>,
+    filter: Option<String>,
 ) -> Result<u8> {
     let mut details = runs::details(client, job).await?;
-    let word = word.unwrap_or_default().to_lowercase();
+    let filter = filter.unwrap_or_default().to_lowercase();
     let mut runs: Vec<(usize, RunView)> = details.runs.drain(..).enumerate().collect();
     runs.retain(|(_, run)| {
         let fields = [
@@ -264,9 +267,9 @@ async fn history(
             run.host.as_ref().unwrap_or(&run.id),
             &run.id,
         ];
-        fields.iter().any(|field| field.to_lowercase().contains(&word))
+        fields.iter().any(|field| field.to_lowercase().contains(&filter))
     });
-    if common.json {
+    if global.json {
         details.runs = runs.into_iter().map(|(_, run)| run).collect();
         print_json(&serde_json::to_value(&details)?)?;
         return Ok(0);
@@ -274,8 +277,10 @@ async fn history(
     let head =
         ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
     let mut table = Table::new(&head);
-    let skipped =
-        details.skips.into_iter().filter(|due| "skipped".contains(&word) || due.contains(&word));
+    let skipped = details
+        .skips
+        .into_iter()
+        .filter(|due| "skipped".contains(&filter) || due.contains(&filter));
     let (state, cause) = ("skipped".to_string(), "schedule".to_string());
     let skipped = skipped.map(|due| {
         (
@@ -307,15 +312,15 @@ async fn history(
 }
 
 /// Prints a job's scheduling status. Returns `false` if the job does not exist.
-pub(crate) async fn explain(client: &Client, common: &GlobalArgs, job: &str) -> Result<bool> {
-    let answer = match client.get(&runs::path(job)).await {
+pub(crate) async fn explain(client: &Client, global: &GlobalArgs, job: &str) -> Result<bool> {
+    let response = match client.get(&runs::path(job)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
-        answer => answer?,
+        response => response?,
     };
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
     } else {
-        print(&why(&serde_json::from_value(answer).context("failed to parse the response")?))?;
+        print(&why(&serde_json::from_value(response).context("failed to parse the response")?))?;
     }
     Ok(true)
 }
@@ -360,21 +365,21 @@ fn run_duration(run: &RunView) -> String {
 async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String> {
     let details = runs::details(client, job).await?;
     let first = details.runs.first().filter(|run| run.task.is_none());
-    let waits = first.map(|run| run.message.clone()).unwrap_or_default();
+    let pending_reason = first.map(|run| run.message.clone()).unwrap_or_default();
     let found = match run {
         // A pending run has no output.
         None => details.runs.into_iter().find(|run| run.task.is_some()),
         Some(run) => match run.parse::<usize>() {
             Ok(number) => details.runs.into_iter().nth(number.saturating_sub(1)),
-            Err(_) => details.runs.into_iter().find(|one| one.id == run),
+            Err(_) => details.runs.into_iter().find(|candidate| candidate.id == run),
         },
     };
     match (found.and_then(|run| run.task), run) {
         (Some(task), _) => Ok(task),
-        (None, None) if waits.is_empty() => {
+        (None, None) if pending_reason.is_empty() => {
             bail!("{job} has not run yet. Start it with `bramble job run {job}`")
         }
-        (None, None) => bail!("{job} has no output yet: {waits}"),
+        (None, None) => bail!("{job} has no output yet: {pending_reason}"),
         (None, Some(run)) => {
             bail!("{job} has no output for run {run}. See `bramble job history {job}`")
         }

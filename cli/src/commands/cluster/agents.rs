@@ -14,7 +14,7 @@ use serde_json::Value;
 #[derive(Args, Debug)]
 pub struct AgentsArgs {
     #[command(subcommand)]
-    verb: Option<AgentsCommand>,
+    command: Option<AgentsCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -73,10 +73,10 @@ fn attribute(text: &str) -> Result<(String, String), String> {
     }
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: AgentsArgs) -> Result<u8> {
-    let (agent, patch) = match args.verb {
-        None => return list(client, common).await,
-        Some(AgentsCommand::Devices(args)) => return devices(client, common, args.agent).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: AgentsArgs) -> Result<u8> {
+    let (agent, patch) = match args.command {
+        None => return list(client, global).await,
+        Some(AgentsCommand::Devices(args)) => return devices(client, global, args.agent).await,
         Some(AgentsCommand::Set(args)) => {
             let attributes = args.attributes.into_iter().map(|(name, value)| (name, Some(value)));
             let roles = (!args.roles.is_empty()).then_some(args.roles);
@@ -93,46 +93,46 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: AgentsArgs) -> Resu
     }
     let path = format!("/v1/bramble/agents/{}", encode(&agent));
     let body = serde_json::to_vec(&patch).context("failed to encode the request")?;
-    let answer = client.call(Method::PATCH, &path, Some(&body)).await?;
-    show(common, Value::Array(vec![answer]))
+    let response = client.call(Method::PATCH, &path, Some(&body)).await?;
+    show(global, Value::Array(vec![response]))
 }
 
-async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    show(common, client.get("/v1/bramble/agents").await?)
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    show(global, client.get("/v1/bramble/agents").await?)
 }
 
-async fn devices(client: &Client, common: &GlobalArgs, agent: Option<String>) -> Result<u8> {
-    let answer = match agent {
+async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) -> Result<u8> {
+    let response = match agent {
         None => client.get("/v1/bramble/agents").await?,
         Some(agent) => {
             let path = format!("/v1/bramble/agents/{}", encode(&agent));
             Value::Array(vec![client.get(&path).await?])
         }
     };
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let agents: Vec<AgentView> =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
     for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
-        let (first, also) =
+        let (first, aliases) =
             device.ids.split_first().map_or(("", &[][..]), |(f, a)| (f.as_str(), a));
         let tasks = if device.tasks.is_empty() { "-".into() } else { device.tasks.join(" ") };
-        table.row(vec![agent.name.clone(), first.to_string(), also.join(" "), tasks]);
+        table.row(vec![agent.name.clone(), first.to_string(), aliases.join(" "), tasks]);
     }
     table.sorted().print()?;
     Ok(0)
 }
 
-fn show(common: &GlobalArgs, answer: Value) -> Result<u8> {
-    if common.json {
-        print_json(&answer)?;
+fn show(global: &GlobalArgs, response: Value) -> Result<u8> {
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let agents: Vec<AgentView> =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     print(&render(&agents))?;
     Ok(0)
 }

@@ -25,9 +25,9 @@ pub struct BackupArgs {
     unencrypted: bool,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: BackupArgs) -> Result<u8> {
-    let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
-    if let Some(dir) = beside.filter(|dir| !dir.is_dir()) {
+pub async fn run(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Result<u8> {
+    let parent = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
+    if let Some(dir) = parent.filter(|dir| !dir.is_dir()) {
         bail!("{} is not a directory. Create it or choose another path", dir.display());
     }
     // Get the passphrase first, because the download would be wasted without it.
@@ -42,34 +42,34 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: BackupArgs) -> Resu
         };
         Some(given)
     };
-    let answer = client.open(Method::GET, "/v1/bramble/backup", &[], full_body(b"")).await?;
-    if !answer.status().is_success() {
-        return Err(response_error(answer).await.into());
+    let response = client.open(Method::GET, "/v1/bramble/backup", &[], full_body(b"")).await?;
+    if !response.status().is_success() {
+        return Err(response_error(response).await.into());
     }
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
-    let body = Limited::new(answer.into_body(), limit).collect().await;
-    let plain =
+    let body = Limited::new(response.into_body(), limit).collect().await;
+    let plaintext =
         body.map_err(|error| anyhow::anyhow!("failed to download the backup: {error}"))?.to_bytes();
     let bytes = match &passphrase {
-        Some(passphrase) => seal(&plain, passphrase)?,
-        None => plain.to_vec(),
+        Some(passphrase) => seal(&plaintext, passphrase)?,
+        None => plaintext.to_vec(),
     };
     let (header, sealed) = is_sealed(&bytes)?;
     write_private(&args.file, &bytes)
         .with_context(|| format!("failed to write {}", args.file.display()))?;
-    print_summary(common, &args, &header, sealed, bytes.len())?;
+    print_summary(global, &args, &header, sealed, bytes.len())?;
     Ok(0)
 }
 
 fn print_summary(
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     args: &BackupArgs,
     header: &Header,
     sealed: bool,
     bytes: usize,
 ) -> Result<()> {
     let made_at = timestamp::format(header.made_at);
-    if common.json {
+    if global.json {
         return print_json(&serde_json::json!({
             "file": args.file, "cluster": header.cluster_id, "madeAt": made_at,
             "index": header.index, "bytes": bytes, "sealed": sealed,

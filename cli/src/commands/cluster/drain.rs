@@ -32,56 +32,56 @@ pub struct UndrainArgs {
     agent: String,
 }
 
-pub async fn drain(client: &Client, common: &GlobalArgs, args: DrainArgs) -> Result<u8> {
+pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Result<u8> {
     let path = path(&args.agent);
-    let answer = client.call(Method::POST, &path, None).await?;
+    let response = client.call(Method::POST, &path, None).await?;
     if !args.wait {
-        return show(common, answer);
+        return show(global, response);
     }
-    let until = Instant::now() + Duration::from_secs(args.timeout);
-    let mut said = String::new();
-    let mut answer = answer;
+    let deadline = Instant::now() + Duration::from_secs(args.timeout);
+    let mut last_progress = String::new();
+    let mut response = response;
     loop {
-        let view = read(answer.clone())?;
+        let view = read(response.clone())?;
         let progress = progress(&view);
-        if progress != said && !common.json {
+        if progress != last_progress && !global.json {
             print(&progress)?;
         }
-        said = progress;
+        last_progress = progress;
         if view.state != "draining" {
             break;
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let message = remaining_tasks(&view);
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
-        answer = client.get(&path).await?;
+        response = client.get(&path).await?;
     }
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
     }
     Ok(0)
 }
 
-pub async fn undrain(client: &Client, common: &GlobalArgs, args: UndrainArgs) -> Result<u8> {
-    let answer = client.call(Method::DELETE, &path(&args.agent), None).await?;
-    show(common, answer)
+pub async fn undrain(client: &Client, global: &GlobalArgs, args: UndrainArgs) -> Result<u8> {
+    let response = client.call(Method::DELETE, &path(&args.agent), None).await?;
+    show(global, response)
 }
 
 fn path(agent: &str) -> String {
     format!("/v1/bramble/agents/{}/drain", encode(agent))
 }
 
-fn read(answer: Value) -> Result<DrainView> {
-    serde_json::from_value(answer).context("failed to parse the response")
+fn read(response: Value) -> Result<DrainView> {
+    serde_json::from_value(response).context("failed to parse the response")
 }
 
-fn show(common: &GlobalArgs, answer: Value) -> Result<u8> {
-    if common.json {
-        print_json(&answer)?;
+fn show(global: &GlobalArgs, response: Value) -> Result<u8> {
+    if global.json {
+        print_json(&response)?;
     } else {
-        print(&render(&read(answer)?))?;
+        print(&render(&read(response)?))?;
     }
     Ok(0)
 }
@@ -107,8 +107,8 @@ fn progress(view: &DrainView) -> String {
         return format!("{} was undrained\n", view.host);
     }
     let mut text = format!("{}: {} left\n", view.host, tasks(view.tasks.len()));
-    let stays = view.tasks.iter().filter(|task| !task.goes);
-    stays.for_each(|task| text.push_str(&format!("  {}\n", line(task))));
+    let blocked = view.tasks.iter().filter(|task| !task.goes);
+    blocked.for_each(|task| text.push_str(&format!("  {}\n", line(task))));
     text
 }
 
@@ -170,8 +170,8 @@ mod tests {
         let text = render(&both);
         assert!(text.starts_with("pi-1 is draining, 2 tasks left\nTASK"), "{text}");
         assert!(text.contains("t1     /a    stops"), "{text}");
-        let one = view("draining", &[("t1", true, "stops")]);
-        assert_eq!(progress(&one), "pi-1: 1 task left\n");
+        let single = view("draining", &[("t1", true, "stops")]);
+        assert_eq!(progress(&single), "pi-1: 1 task left\n");
         assert_eq!(render(&view("drained", &[])), "pi-1 is drained, 0 tasks left\n");
         assert_eq!(render(&view("open", &[("t1", true, "x")])), "pi-1 is schedulable\n");
         assert_eq!(progress(&view("open", &[])), "pi-1 was undrained\n");

@@ -66,26 +66,26 @@ pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u
         return Ok(0);
     }
     let mut written = fs::read_to_string(&args.file).ok();
-    let mut silent = false;
+    let mut error_reported = false;
     loop {
         match client.get("/v2/tasks").await {
             Ok(tasks) => {
-                silent = false;
-                let now = configuration(&tasks);
-                if written.as_ref() != Some(&now) {
-                    write(&args.file, &now)?;
+                error_reported = false;
+                let config = configuration(&tasks);
+                if written.as_ref() != Some(&config) {
+                    write(&args.file, &config)?;
                     reload(&args.reload)?;
                     print_best_effort(&format!(
                         "updated {} and reloaded HAProxy\n",
                         args.file.display()
                     ));
-                    written = Some(now);
+                    written = Some(config);
                 }
             }
             // While the API is unavailable, HAProxy keeps its current configuration.
-            Err(error) if !silent => {
+            Err(error) if !error_reported => {
                 print_best_effort(&format!("failed to list tasks: {error}\n"));
-                silent = true;
+                error_reported = true;
             }
             Err(_) => {}
         }
@@ -101,8 +101,8 @@ fn write(path: &Path, text: &str) -> Result<()> {
     let checked =
         checked.context("failed to run haproxy to validate the config (is it installed?)")?;
     if !checked.status.success() {
-        let said = String::from_utf8_lossy(&checked.stderr).into_owned();
-        bail!("haproxy rejected {}: {}", new.display(), said.trim());
+        let stderr = String::from_utf8_lossy(&checked.stderr).into_owned();
+        bail!("haproxy rejected {}: {}", new.display(), stderr.trim());
     }
     fs::rename(&new, path).with_context(|| format!("failed to replace {}", path.display()))
 }
@@ -116,9 +116,9 @@ fn reload(command: &str) -> Result<()> {
 }
 
 /// Generates the configuration from a `GET /v2/tasks` response.
-fn configuration(answer: &Value) -> String {
+fn configuration(response: &Value) -> String {
     let mut apps: BTreeMap<(String, u64), Vec<String>> = BTreeMap::new();
-    for task in answer["tasks"].as_array().into_iter().flatten() {
+    for task in response["tasks"].as_array().into_iter().flatten() {
         let name =
             task["appId"].as_str().unwrap_or_default().trim_start_matches('/').replace('/', "_");
         let host = task["host"].as_str().unwrap_or_default();
@@ -138,8 +138,8 @@ fn configuration(answer: &Value) -> String {
             text,
             "\nlisten {name}-{port}\n  bind 0.0.0.0:{port}\n  mode tcp\n  option tcplog\n  balance leastconn\n"
         );
-        for (at, server) in servers.iter().enumerate() {
-            let _ = writeln!(text, "  server {name}-{} {server} check", servers.len() - at);
+        for (index, server) in servers.iter().enumerate() {
+            let _ = writeln!(text, "  server {name}-{} {server} check", servers.len() - index);
         }
     }
     text

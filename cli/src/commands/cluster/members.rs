@@ -28,7 +28,7 @@ pub struct RemoveArgs {
 #[derive(Args, Debug)]
 pub struct TokenArgs {
     #[command(subcommand)]
-    verb: Option<TokenCommand>,
+    command: Option<TokenCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -37,14 +37,14 @@ enum TokenCommand {
     Rotate,
 }
 
-pub async fn masters(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/masters").await?;
-    if common.json {
-        print_json(&answer)?;
+pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response: Value = client.get("/v1/bramble/masters").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let masters: Vec<MasterView> =
-        serde_json::from_value(answer).context("failed to parse the master list")?;
+        serde_json::from_value(response).context("failed to parse the master list")?;
     print(&render_masters(&masters))?;
     Ok(0)
 }
@@ -53,7 +53,7 @@ fn render_masters(masters: &[MasterView]) -> String {
     let head = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
     let mut table = Table::new(&head);
     for master in masters {
-        let heard = match (master.answers, master.heard_seconds_ago) {
+        let last_seen = match (master.answers, master.heard_seconds_ago) {
             (true, _) => "now".into(),
             (false, Some(seconds)) => format!("{} ago", age(seconds)),
             (false, None) => "never".into(),
@@ -63,16 +63,16 @@ fn render_masters(masters: &[MasterView]) -> String {
             master.id.chars().take(ID_CHARS).collect(),
             master.standing.clone(),
             if master.leader { "yes" } else { "-" }.into(),
-            heard,
+            last_seen,
             master.lag.map_or_else(|| "-".into(), |entries| entries.to_string()),
             master.addresses.join(" "),
         ]);
     }
     let mut text = table.sorted().render();
     for master in masters.iter().filter(|master| !master.same_name.is_empty()) {
-        let own: String = master.id.chars().take(ID_CHARS).collect();
+        let short_id: String = master.id.chars().take(ID_CHARS).collect();
         text.push_str(&format!(
-            "\n{own}: another node is also named {}. Reinstalling a node leaves its old \
+            "\n{short_id}: another node is also named {}. Reinstalling a node leaves its old \
              entry behind; remove that by ID with `bramble rm-node`\n",
             master.name
         ));
@@ -80,7 +80,7 @@ fn render_masters(masters: &[MasterView]) -> String {
     text
 }
 
-pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let volumes = volumes::on_node(client, &args.node).await?;
     if !volumes.is_empty() {
         note!(
@@ -94,13 +94,13 @@ pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> R
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
     let path = format!("/v1/bramble/nodes/{}", encode(&args.node));
-    let answer = client.call(Method::DELETE, &path, None).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.call(Method::DELETE, &path, None).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let removed: RemovedNode =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     print(&render_removal(&removed))?;
     Ok(0)
 }
@@ -139,18 +139,18 @@ fn confirm(node: &str) -> Result<bool> {
     Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
-pub async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<u8> {
-    let answer: Value = match args.verb {
+pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
+    let response: Value = match args.command {
         None => client.get("/v1/bramble/token").await?,
         Some(TokenCommand::Rotate) => {
             client.call(Method::POST, "/v1/bramble/token/rotate", None).await?
         }
     };
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let token: Token = serde_json::from_value(answer).context("failed to parse the token")?;
+    let token: Token = serde_json::from_value(response).context("failed to parse the token")?;
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }

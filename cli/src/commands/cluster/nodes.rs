@@ -64,13 +64,13 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
         node.agent = Some(agent);
     }
     let mut nodes: Vec<Node> = nodes.into_values().collect();
-    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(nodes)
 }
 
-pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
+pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let nodes = fetch(client).await?;
-    if common.json {
+    if global.json {
         print_json(&serde_json::to_value(nodes)?)?;
         return Ok(0);
     }

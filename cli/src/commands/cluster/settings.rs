@@ -24,14 +24,14 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.into(), value.into()))
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
     let settings = if args.changes.is_empty() {
         client.get(PATH).await?
     } else {
         let body = args.changes.into_iter().collect::<Value>().to_string();
         client.call(Method::PATCH, PATH, Some(body.as_bytes())).await?
     };
-    if common.json {
+    if global.json {
         print_json(&settings)?;
         return Ok(0);
     }

@@ -15,23 +15,23 @@ const APPS_SHOWN: usize = 15;
 /// Seconds without contact after which a master counts as unreachable.
 const UNREACHABLE_AFTER_S: u64 = 5;
 
-pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let mut answer: Value = client.get("/v1/bramble/status").await?;
+pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let mut response: Value = client.get("/v1/bramble/status").await?;
     // The leader serves the status, so its fields about "this node" describe the leader.
-    let own = client.get("/v1/bramble/node").await.ok();
+    let local = client.get("/v1/bramble/node").await.ok();
     if let Some(LocalNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
-        own.and_then(|own| serde_json::from_value(own).ok())
-        && answer.is_object()
+        local.and_then(|local| serde_json::from_value(local).ok())
+        && response.is_object()
     {
-        answer["node"] = name.into();
-        answer["version"] = version.into();
-        answer["uptimeSeconds"] = uptime.into();
+        response["node"] = name.into();
+        response["version"] = version.into();
+        response["uptimeSeconds"] = uptime.into();
     }
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let status: Status = serde_json::from_value(answer).context("failed to parse the status")?;
+    let status: Status = serde_json::from_value(response).context("failed to parse the status")?;
     let masters = client.get("/v1/bramble/masters").await.ok();
     let masters = masters.and_then(|all| serde_json::from_value::<Vec<MasterView>>(all).ok());
     let mut out = format!(
@@ -80,11 +80,12 @@ pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }
     // Deployments that await promotion are listed above in more detail.
-    let mut needs = status.attention.iter().filter(|one| one.kind != "waits-for-you").peekable();
-    if needs.peek().is_some() {
+    let mut alerts =
+        status.attention.iter().filter(|alert| alert.kind != "waits-for-you").peekable();
+    if alerts.peek().is_some() {
         out += "\nalerts\n";
-        needs.for_each(|one| {
-            out += &format!("  {}: {}\n    {}\n", one.subject, one.what, one.remedy)
+        alerts.for_each(|alert| {
+            out += &format!("  {}: {}\n    {}\n", alert.subject, alert.what, alert.remedy)
         });
     }
     print(&out)?;
@@ -92,9 +93,9 @@ pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
 }
 
 fn master(master: &MasterView) -> String {
-    let away =
+    let unreachable =
         !master.answers && master.heard_seconds_ago.is_none_or(|ago| ago > UNREACHABLE_AFTER_S);
-    let note = match (master.leader, away, master.standing.as_str()) {
+    let note = match (master.leader, unreachable, master.standing.as_str()) {
         (true, ..) => " (leader)",
         (false, true, _) => " (unreachable)",
         (false, false, "voter") => "",
@@ -108,12 +109,12 @@ fn render_apps(apps: &[Value]) -> String {
     if apps.is_empty() {
         return String::new();
     }
-    let is_well = |app: &&Value| {
+    let is_healthy = |app: &&Value| {
         let running = number(app, "tasksRunning") >= number(app, "instances");
         running && number(app, "tasksUnhealthy") == 0
     };
     let mut sorted: Vec<&Value> = apps.iter().collect();
-    sorted.sort_by_key(|app| is_well(app));
+    sorted.sort_by_key(|app| is_healthy(app));
     let mut table = Table::new(&["APP", "RUNNING", "HEALTHY", "UNHEALTHY"]);
     for app in sorted.iter().take(APPS_SHOWN) {
         table.row(vec![

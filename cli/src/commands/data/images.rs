@@ -46,7 +46,7 @@ pub struct LoadArgs {
 #[derive(Args, Debug)]
 pub struct ImagesArgs {
     #[command(subcommand)]
-    verb: Option<ImagesCommand>,
+    command: Option<ImagesCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -64,24 +64,24 @@ enum ImagesCommand {
     Prune,
 }
 
-pub async fn load(client: &Client, common: &GlobalArgs, args: LoadArgs) -> Result<u8> {
-    for turn in 1.. {
-        match load_once(client, common, &args).await {
+pub async fn load(client: &Client, global: &GlobalArgs, args: LoadArgs) -> Result<u8> {
+    for attempt in 1.. {
+        match load_once(client, global, &args).await {
             Err(error)
                 if error.is::<UploadInterrupted>()
-                    && turn < ATTEMPTS_MAX
+                    && attempt < ATTEMPTS_MAX
                     && args.file.is_file() =>
             {
                 note!("bramble: {error}; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            done => return done,
+            result => return result,
         }
     }
     Ok(0)
 }
 
-async fn load_once(client: &Client, common: &GlobalArgs, args: &LoadArgs) -> Result<u8> {
+async fn load_once(client: &Client, global: &GlobalArgs, args: &LoadArgs) -> Result<u8> {
     let stdin = args.file.as_os_str() == "-";
     let (body, bytes) = if stdin {
         (streamed(tokio::io::stdin()), None)
@@ -89,12 +89,12 @@ async fn load_once(client: &Client, common: &GlobalArgs, args: &LoadArgs) -> Res
         let file = tokio::fs::File::open(&args.file)
             .await
             .with_context(|| format!("failed to open {}", args.file.display()))?;
-        let kind = file.metadata().await.context("failed to read the archive size")?;
-        if kind.is_dir() {
+        let metadata = file.metadata().await.context("failed to read the archive size")?;
+        if metadata.is_dir() {
             bail!("{} is a directory; expected an archive", args.file.display());
         }
         // A pipe has no known size.
-        (streamed(file), kind.is_file().then_some(kind.len()))
+        (streamed(file), metadata.is_file().then_some(metadata.len()))
     };
     let bar = progress_bar(bytes);
     let headers = [("Content-Type", "application/x-tar")];
@@ -108,15 +108,15 @@ async fn load_once(client: &Client, common: &GlobalArgs, args: &LoadArgs) -> Res
     .filter_map(|(key, value)| Some(format!("{key}={}", encode(value?))))
     .collect();
     let path = format!("/v1/bramble/images?{}", query.join("&"));
-    let answer = client.open(Method::POST, &path, &headers, body).await?;
-    if !answer.status().is_success() {
+    let response = client.open(Method::POST, &path, &headers, body).await?;
+    if !response.status().is_success() {
         bar.finish_and_clear();
-        return Err(response_error(answer).await.into());
+        return Err(response_error(response).await.into());
     }
-    let images = follow(answer.into_body(), &bar).await;
+    let images = follow(response.into_body(), &bar).await;
     bar.finish_and_clear();
     let images = images?;
-    if common.json {
+    if global.json {
         print_json(&serde_json::to_value(&images)?)?;
     } else {
         for image in images {
@@ -132,11 +132,11 @@ pub(crate) fn streamed(reader: impl tokio::io::AsyncRead + Send + Sync + 'static
 }
 
 pub(crate) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
-    let (bar, form) = match bytes {
+    let (bar, template) = match bytes {
         Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {bytes}/{total_bytes} {eta} {wide_msg}"),
         None => (ProgressBar::new_spinner(), "{spinner} {bytes} {wide_msg}"),
     };
-    match ProgressStyle::with_template(form) {
+    match ProgressStyle::with_template(template) {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
     }
@@ -187,39 +187,39 @@ pub(crate) async fn follow(
     bail!("upload interrupted, nothing was stored")
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
-    let path = match args.verb {
-        None => return list(client, common).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
+    let path = match args.command {
+        None => return list(client, global).await,
         Some(ImagesCommand::Rm { name, force }) => {
             format!("/v1/bramble/images/{}?force={force}", encode(&name))
         }
         Some(ImagesCommand::Prune) => "/v1/bramble/images".into(),
     };
-    let answer = client.call(Method::DELETE, &path, None).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.call(Method::DELETE, &path, None).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let removed: BTreeMap<String, Vec<String>> =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     if removed.is_empty() {
         print("no unused images\n")?;
     }
     for (image, agents) in removed {
-        let machines = if agents.len() == 1 { "node" } else { "nodes" };
-        print(&format!("removed {image} from {} {machines}\n", agents.len()))?;
+        let noun = if agents.len() == 1 { "node" } else { "nodes" };
+        print(&format!("removed {image} from {} {noun}\n", agents.len()))?;
     }
     Ok(0)
 }
 
-async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/images").await?;
-    if common.json {
-        print_json(&answer)?;
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response: Value = client.get("/v1/bramble/images").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let images: Vec<ImageView> =
-        serde_json::from_value(answer).context("failed to parse the image list")?;
+        serde_json::from_value(response).context("failed to parse the image list")?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
     for image in images {

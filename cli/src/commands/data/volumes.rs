@@ -17,7 +17,7 @@ const DATE_CHARS: usize = 10;
 #[derive(Args, Debug)]
 pub struct VolumeArgs {
     #[command(subcommand)]
-    verb: VolumeCommand,
+    command: VolumeCommand,
 }
 
 #[derive(Subcommand, Debug)]
@@ -36,21 +36,21 @@ struct IdArgs {
     id: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: VolumeArgs) -> Result<u8> {
-    match args.verb {
-        VolumeCommand::Ls => list(client, common).await,
-        VolumeCommand::Rm(args) => remove(client, common, &args.id).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Result<u8> {
+    match args.command {
+        VolumeCommand::Ls => list(client, global).await,
+        VolumeCommand::Rm(args) => remove(client, global, &args.id).await,
     }
 }
 
-async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/volumes").await?;
-    if common.json {
-        print_json(&answer)?;
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response: Value = client.get("/v1/bramble/volumes").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let volumes: Vec<VolumeView> =
-        serde_json::from_value(answer).context("failed to parse the volume list")?;
+        serde_json::from_value(response).context("failed to parse the volume list")?;
     print(&table(volumes))?;
     Ok(0)
 }
@@ -58,13 +58,14 @@ async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
 /// Renders a table of the volumes on a node, given its name or ID prefix. Returns an empty string
 /// if the node has no volumes.
 pub(crate) async fn on_node(client: &Client, node: &str) -> Result<String> {
-    let answer = client.get("/v1/bramble/volumes").await?;
+    let response = client.get("/v1/bramble/volumes").await?;
     let mut volumes: Vec<VolumeView> =
-        serde_json::from_value(answer).context("failed to parse the volume list")?;
+        serde_json::from_value(response).context("failed to parse the volume list")?;
     let by_name = volumes.iter().any(|volume| volume.host == node);
     volumes.retain(|volume| {
-        let there = if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
-        there && volume.app.is_some()
+        let is_on_node =
+            if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
+        is_on_node && volume.app.is_some()
     });
     Ok(if volumes.is_empty() { String::new() } else { table(volumes) })
 }
@@ -100,14 +101,15 @@ fn state_label(volume: &VolumeView) -> String {
 /// Returns a notice about the volumes that are retained after an app is removed, or an empty string
 /// if the app has no volumes.
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
-    let answer = client.get("/v1/bramble/volumes").await?;
+    let response = client.get("/v1/bramble/volumes").await?;
     let volumes: Vec<VolumeView> =
-        serde_json::from_value(answer).context("failed to parse the volume list")?;
-    let own = |volume: &&VolumeView| {
+        serde_json::from_value(response).context("failed to parse the volume list")?;
+    let belongs_to_app = |volume: &&VolumeView| {
         let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
         volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)
     };
-    let hosts: BTreeSet<&str> = volumes.iter().filter(own).map(|v| v.host.as_str()).collect();
+    let hosts: BTreeSet<&str> =
+        volumes.iter().filter(belongs_to_app).map(|v| v.host.as_str()).collect();
     if hosts.is_empty() {
         return Ok(String::new());
     }
@@ -118,11 +120,11 @@ pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<Strin
     ))
 }
 
-async fn remove(client: &Client, common: &GlobalArgs, id: &str) -> Result<u8> {
+async fn remove(client: &Client, global: &GlobalArgs, id: &str) -> Result<u8> {
     let path = format!("/v1/bramble/volumes/{}", encode(id));
-    let answer = client.call(Method::DELETE, &path, None).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.call(Method::DELETE, &path, None).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     print(&format!("removing {id}; its agent will delete the data\n"))?;

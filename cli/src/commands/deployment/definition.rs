@@ -33,7 +33,7 @@ pub enum Definition {
 /// The file cannot be read or parsed, or defines nothing. The error names the file and suggests a
 /// fix.
 pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<Definition> {
-    let shown = if file == "-" { "standard input" } else { file };
+    let source = if file == "-" { "standard input" } else { file };
     let mut bytes = Vec::new();
     if file == "-" {
         std::io::stdin().read_to_end(&mut bytes).context("failed to read standard input")?;
@@ -41,25 +41,25 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
         bytes = std::fs::read(file).with_context(|| format!("failed to read {file}"))?;
     }
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        bail!("{shown} is empty");
+        bail!("{source} is empty");
     }
     let content = text::read(&bytes).map(|content| content.into_owned());
-    let content = content.with_context(|| format!("{shown}: save it as UTF-8"))?;
+    let content = content.with_context(|| format!("{source}: save it as UTF-8"))?;
     let value = match docker::is_docker_format(file, &content) {
         true => docker::read(client, file, &content, project)
             .await
-            .with_context(|| shown.to_string())?,
-        false => json::read(&bytes).with_context(|| format!("{shown} is not JSON"))?,
+            .with_context(|| source.to_string())?,
+        false => json::read(&bytes).with_context(|| format!("{source} is not JSON"))?,
     };
-    let mut definition = classify(unwrapped(value)).with_context(|| shown.to_string())?;
+    let mut definition = classify(unwrapped(value)).with_context(|| source.to_string())?;
     for key in definition.unknown_keys() {
-        note!("warning: {shown}: ignoring unknown key {key}");
+        note!("warning: {source}: ignoring unknown key {key}");
     }
     for (id, app) in definition.apps() {
         let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
         for (name, value) in labels {
-            if let Some(doubt) = labels::label_warning(name, value.as_str().unwrap_or_default()) {
-                note!("warning: {shown}: {id}: {doubt}");
+            if let Some(warning) = labels::label_warning(name, value.as_str().unwrap_or_default()) {
+                note!("warning: {source}: {id}: {warning}");
             }
         }
     }
@@ -116,12 +116,12 @@ fn classify(value: Value) -> Result<Definition> {
         _ => bail!("expected an app, pod, group or array of apps"),
     };
     let Some(id) = value.get("id").and_then(Value::as_str).map(str::to_string) else {
-        let what = match kind {
+        let noun = match kind {
             Kind::App => "app",
             Kind::Pod => "pod",
             Kind::Group => "group",
         };
-        bail!("the {what} has no \"id\"");
+        bail!("the {noun} has no \"id\"");
     };
     Ok(Definition::One { kind, id, body: value })
 }
@@ -182,7 +182,7 @@ impl Definition {
 /// Returns an app's desired instance count, or `None` if the app does not exist.
 async fn count_of(client: &Client, path: &str) -> Result<Option<u64>, ClientError> {
     match client.get(path).await {
-        Ok(answer) => Ok(answer.get("app").map(|app| number(app, "instances"))),
+        Ok(response) => Ok(response.get("app").map(|app| number(app, "instances"))),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) => Err(error),
     }
@@ -200,8 +200,8 @@ fn apps_in<'a>(base: &str, apps: &'a mut Value) -> Vec<(String, &'a mut Value)> 
 }
 
 fn apps_of_group<'a>(base: &str, group: &'a mut Value) -> Vec<(String, &'a mut Value)> {
-    let own = group.get("id").and_then(Value::as_str).unwrap_or_default();
-    let base = resolved(base, own).trim_end_matches('/').to_string();
+    let id = group.get("id").and_then(Value::as_str).unwrap_or_default();
+    let base = resolved(base, id).trim_end_matches('/').to_string();
     let mut all = Vec::new();
     for (key, value) in group.as_object_mut().into_iter().flatten() {
         match key.as_str() {

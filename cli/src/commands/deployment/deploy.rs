@@ -54,12 +54,12 @@ pub struct WaitArgs {
     pub(crate) timeout: u64,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, args: DeployArgs) -> Result<u8> {
     let mut definition = definition::read(client, &args.file, &args.project).await?;
     let force = args.force;
-    let answer = match &definition {
+    let response = match &definition {
         Definition::One { kind: Kind::Pod, id, body } => {
-            return pods::deploy(client, common, (id, body), force, &args.wait).await;
+            return pods::deploy(client, global, (id, body), force, &args.wait).await;
         }
         Definition::One { kind: Kind::Group, .. } => {
             definition.preserve_instance_counts(client).await?;
@@ -78,7 +78,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Resu
                 created => created?,
             }
         }
-        Definition::Jobs(jobs) => return job_files::deploy(client, common, jobs).await,
+        Definition::Jobs(jobs) => return job_files::deploy(client, global, jobs).await,
         Definition::Apps(_) => {
             definition.preserve_instance_counts(client).await?;
             put(client, "/v2/apps", &definition, force).await?
@@ -86,7 +86,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Resu
     };
     let ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    report(client, common, &answer, &ids, &args.wait).await
+    report(client, global, &response, &ids, &args.wait).await
 }
 
 fn bytes(body: &Value) -> Vec<u8> {
@@ -110,22 +110,22 @@ async fn put(
 /// Prints the deployment that was started, or waits for it if `--wait` is set.
 pub async fn report(
     client: &Client,
-    common: &GlobalArgs,
-    answer: &Value,
+    global: &GlobalArgs,
+    response: &Value,
     apps: &[&str],
     wait: &WaitArgs,
 ) -> Result<u8> {
-    let mut deployment = deployment_of(answer);
+    let mut deployment = deployment_of(response);
     if deployment.is_empty() && wait.wait {
         // The 2015 response format has no deployment ID in its body.
         deployment = running_deployment(client, apps).await?;
     }
     if wait.wait {
-        wait_for_deployment(client, &deployment, text(answer, "version"), apps, wait.timeout)
+        wait_for_deployment(client, &deployment, text(response, "version"), apps, wait.timeout)
             .await?;
     }
-    if common.json {
-        print_json(answer)?;
+    if global.json {
+        print_json(response)?;
     } else if wait.wait {
         print("done\n")?;
     } else if deployment.is_empty() {
@@ -136,18 +136,18 @@ pub async fn report(
     Ok(0)
 }
 
-fn deployment_of(answer: &Value) -> String {
-    let direct = text(answer, "deploymentId");
+fn deployment_of(response: &Value) -> String {
+    let direct = text(response, "deploymentId");
     if !direct.is_empty() {
         return direct.into();
     }
-    list(answer, "deployments").first().map(|d| text(d, "id").to_string()).unwrap_or_default()
+    list(response, "deployments").first().map(|d| text(d, "id").to_string()).unwrap_or_default()
 }
 
 async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
     let Some(app) = apps.first() else { return Ok(String::new()) };
-    let answer = client.get(&app_path(app)).await?;
-    Ok(answer.get("app").map(deployment_of).unwrap_or_default())
+    let response = client.get(&app_path(app)).await?;
+    Ok(response.get("app").map(deployment_of).unwrap_or_default())
 }
 
 /// Waits for a deployment to finish and briefly watches the tasks that it started.
@@ -162,56 +162,57 @@ async fn wait_for_deployment(
     timeout_s: u64,
 ) -> Result<(), anyhow::Error> {
     let started = Instant::now();
-    let undone = |undo: &&RollbackView| undo.deployment_id == deployment;
-    let mut no_room_since: Option<Instant> = None;
-    let mut over_since: Option<Instant> = None;
+    let is_rollback = |rollback: &&RollbackView| rollback.deployment_id == deployment;
+    let mut unschedulable_since: Option<Instant> = None;
+    let mut finished_since: Option<Instant> = None;
     // Drawn only if standard error is a terminal, and cleared when it is dropped.
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
     loop {
         let all = rollouts::in_progress(client).await?;
-        let own = all.iter().find(|d| d.id == deployment);
-        let waiting = own.map(rollouts::promotion_prompts).unwrap_or_default();
+        let current = all.iter().find(|d| d.id == deployment);
+        let waiting = current.map(rollouts::promotion_prompts).unwrap_or_default();
         if !waiting.is_empty() {
             return Err(ClientError::NeedsPromotion(waiting.join("\n")).into());
         }
-        if let Some(back) = all.iter().find_map(|d| d.undoes.as_ref().filter(undone)) {
-            bail!("{}; rolling back", back.reason);
+        if let Some(rollback) = all.iter().find_map(|d| d.undoes.as_ref().filter(is_rollback)) {
+            bail!("{}; rolling back", rollback.reason);
         }
-        let over = deployment.is_empty() || own.is_none();
-        let just_over = over && over_since.is_none();
-        over_since = over_since.or(over.then(Instant::now));
-        let mut young = false;
+        let finished = deployment.is_empty() || current.is_none();
+        let just_finished = finished && finished_since.is_none();
+        finished_since = finished_since.or(finished.then(Instant::now));
+        let mut settling = false;
         let mut reasons = Vec::new();
         for app in apps {
-            let Some(seen) = fetch_app(client, app).await? else { continue };
-            let lacks = missing(&seen, app);
+            let Some(status) = fetch_app(client, app).await? else { continue };
+            let shortfall = missing(&status, app);
             // If nothing changed, earlier failures of the current version count too.
-            let since = if over && lacks.is_some() { text(&seen, "version") } else { version };
-            if let Some(failure) = failed(&seen, app, since) {
+            let since =
+                if finished && shortfall.is_some() { text(&status, "version") } else { version };
+            if let Some(failure) = failed(&status, app, since) {
                 bail!("{failure}");
             }
-            if just_over && is_superseded(&seen, version) {
+            if just_finished && is_superseded(&status, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
             }
-            young |= has_new_unchecked_tasks(&seen, version);
-            reasons.extend(lacks);
+            settling |= has_new_unchecked_tasks(&status, version);
+            reasons.extend(shortfall);
         }
-        let runs = over && reasons.is_empty();
-        let settled = |at: Instant| !young || at.elapsed().as_millis() >= SETTLE_MS;
-        if runs && over_since.is_some_and(settled) {
+        let is_running = finished && reasons.is_empty();
+        let settled = |at: Instant| !settling || at.elapsed().as_millis() >= SETTLE_MS;
+        if is_running && finished_since.is_some_and(settled) {
             return Ok(());
         }
-        let refused = if runs { vec![] } else { scheduling_failures(client, apps).await? };
+        let failures = if is_running { vec![] } else { scheduling_failures(client, apps).await? };
         if !spinner.is_hidden() {
-            spinner.set_message(escape_line(&progress(client, apps, own).await));
+            spinner.set_message(escape_line(&progress(client, apps, current).await));
         }
-        no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
-        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
-            bail!("{}", refused.join("; "));
+        unschedulable_since = failures.first().and(unschedulable_since.or(Some(Instant::now())));
+        if unschedulable_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
+            bail!("{}", failures.join("; "));
         }
-        if !runs && started.elapsed().as_secs() >= timeout_s {
-            let reasons = if refused.is_empty() { reasons } else { refused };
+        if !is_running && started.elapsed().as_secs() >= timeout_s {
+            let reasons = if failures.is_empty() { reasons } else { failures };
             let message = match reasons.is_empty() {
                 true => "still deploying".into(),
                 false => reasons.join("; "),
@@ -225,9 +226,10 @@ async fn wait_for_deployment(
 /// Returns a one-line summary of the deployment's current step and its unfinished apps, including
 /// details such as image pulls.
 async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
-    let mut parts = Vec::from_iter(
-        deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)),
-    );
+    let mut parts =
+        Vec::from_iter(deployment.map(|deployment| {
+            format!("step {}/{}", deployment.current_step, deployment.total_steps)
+        }));
     for app in apps {
         let response = why::fetch(client, app).await.unwrap_or_default();
         let Ok(why) = serde_json::from_value::<Why>(response) else { continue };
@@ -244,16 +246,16 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
 /// Returns whether an app's configuration changed after `version`, the version being deployed. A
 /// change to only the instance count does not supersede it, because apps may autoscale.
 fn is_superseded(app: &Value, version: &str) -> bool {
-    let wanted = timestamp::parse(version);
+    let desired = timestamp::parse(version);
     let configured = app.get("versionInfo").map(|info| text(info, "lastConfigChangeAt"));
     let at = configured.filter(|at| !at.is_empty()).unwrap_or_else(|| text(app, "version"));
-    wanted.is_some() && timestamp::parse(at) > wanted
+    desired.is_some() && timestamp::parse(at) > desired
 }
 
 /// Fetches the current state of an app, or `None` if the app no longer exists.
 async fn fetch_app(client: &Client, app: &str) -> Result<Option<Value>> {
     match client.get(&app_path(app)).await {
-        Ok(mut answer) => Ok(answer.get_mut("app").map(Value::take)),
+        Ok(mut response) => Ok(response.get_mut("app").map(Value::take)),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -272,15 +274,15 @@ fn has_new_unchecked_tasks(app: &Value, version: &str) -> bool {
 
 /// Describes the shortfall if an app has fewer running or healthy instances than desired.
 fn missing(app: &Value, id: &str) -> Option<String> {
-    let (wanted, running) = (number(app, "instances"), number(app, "tasksRunning"));
-    if running < wanted {
-        return Some(format!("{id}: {running}/{wanted} running"));
+    let (desired, running) = (number(app, "instances"), number(app, "tasksRunning"));
+    if running < desired {
+        return Some(format!("{id}: {running}/{desired} running"));
     }
     let healthy = number(app, "tasksHealthy");
-    if list(app, "healthChecks").is_empty() || healthy >= wanted {
+    if list(app, "healthChecks").is_empty() || healthy >= desired {
         return None;
     }
-    Some(format!("{id}: {running}/{wanted} running, {healthy} healthy"))
+    Some(format!("{id}: {running}/{desired} running, {healthy} healthy"))
 }
 
 /// Describes the last task failure, unless it belongs to an earlier version.
@@ -298,13 +300,13 @@ fn failed(app: &Value, id: &str, version: &str) -> Option<String> {
 pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for app in apps {
-        let answer = match why::fetch(client, app).await {
-            Ok(answer) => answer,
+        let response = match why::fetch(client, app).await {
+            Ok(response) => response,
             // The app has been removed, so it has no pending instances.
             Err(_) => continue,
         };
         let why: Why =
-            serde_json::from_value(answer).context("failed to parse the scheduling status")?;
+            serde_json::from_value(response).context("failed to parse the scheduling status")?;
         let outlook = &why.outlook;
         if why.waiting == 0 || outlook.unplaced == 0 {
             continue;
@@ -334,7 +336,7 @@ mod tests {
     fn tasks_that_have_just_started_are_watched() {
         let app = |checks: Value, instances: u32, tasks: Value| json!({"instances": instances, "healthChecks": checks, "tasks": tasks});
         let (old, new) = (json!([{"version": OLD}]), json!([{"version": OLD}, {"version": NEW}]));
-        for (app, young) in [
+        for (app, settling) in [
             (app(json!([]), 1, new.clone()), true),
             // The task has already failed, and its replacement does not exist yet.
             (app(json!([]), 1, json!([])), true),
@@ -342,7 +344,7 @@ mod tests {
             (app(json!([]), 0, json!([])), false),
             (app(json!([{}]), 1, new), false),
         ] {
-            assert_eq!(has_new_unchecked_tasks(&app, NEW), young, "{app}");
+            assert_eq!(has_new_unchecked_tasks(&app, NEW), settling, "{app}");
         }
     }
 
@@ -352,20 +354,24 @@ mod tests {
             json!({"instances": 2, "healthChecks": checks, "tasksRunning": running,
                 "tasksHealthy": healthy})
         };
-        for (app, missing_of_it) in [
+        for (app, expected) in [
             (app(json!([]), 1, 0), Some("a: 1/2 running")),
             (app(json!([]), 2, 0), None),
             (app(json!([{}]), 2, 1), Some("a: 2/2 running, 1 healthy")),
             (app(json!([{}]), 2, 2), None),
         ] {
-            assert_eq!(missing(&app, "a").as_deref(), missing_of_it, "{app}");
+            assert_eq!(missing(&app, "a").as_deref(), expected, "{app}");
         }
     }
 
     #[test]
     fn a_later_version_is_another_deployment() {
-        for (now, wanted, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
-            assert_eq!(is_superseded(&json!({ "version": now }), wanted), later, "{now} {wanted}");
+        for (now, desired, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
+            assert_eq!(
+                is_superseded(&json!({ "version": now }), desired),
+                later,
+                "{now} {desired}"
+            );
         }
         assert!(!is_superseded(&json!({ "version": NEW }), ""), "nothing was to be deployed");
     }
@@ -377,7 +383,7 @@ mod tests {
                 "message": "Command exited with status 3"}})
         };
         assert_eq!(failed(&app(OLD), "a", NEW), None);
-        let said = failed(&app(NEW), "a", NEW);
-        assert_eq!(said.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
+        let failure = failed(&app(NEW), "a", NEW);
+        assert_eq!(failure.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
     }
 }

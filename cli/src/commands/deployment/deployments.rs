@@ -13,7 +13,7 @@ use http::Method;
 #[derive(Args, Debug)]
 pub struct DeploymentsArgs {
     #[command(subcommand)]
-    verb: Option<DeploymentsCommand>,
+    command: Option<DeploymentsCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -32,12 +32,12 @@ struct RemoveArgs {
     force: bool,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: DeploymentsArgs) -> Result<u8> {
-    if let Some(DeploymentsCommand::Rm(args)) = args.verb {
-        return remove(client, common, args).await;
+pub async fn run(client: &Client, global: &GlobalArgs, args: DeploymentsArgs) -> Result<u8> {
+    if let Some(DeploymentsCommand::Rm(args)) = args.command {
+        return remove(client, global, args).await;
     }
     let all = rollouts::in_progress(client).await?;
-    if common.json {
+    if global.json {
         print_json(&serde_json::to_value(&all)?)?;
         return Ok(0);
     }
@@ -63,18 +63,18 @@ fn table(all: &[DeploymentView]) -> Table {
     table
 }
 
-async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let all = rollouts::in_progress(client).await?;
     let id = rollouts::find_deployment(&all, &args.name)?.id.clone();
     let path = format!("/v2/deployments/{id}?force={}", args.force);
-    let answer = client.call(Method::DELETE, &path, None).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.call(Method::DELETE, &path, None).await?;
+    if global.json {
+        print_json(&response)?;
     } else if args.force {
         print(&format!("deployment {id} canceled without rollback\n"))?;
     } else {
-        let back = crate::commands::text(&answer, "deploymentId");
-        print(&format!("deployment {id} is being rolled back by {back}\n"))?;
+        let rollback_id = crate::commands::text(&response, "deploymentId");
+        print(&format!("deployment {id} is being rolled back by {rollback_id}\n"))?;
     }
     Ok(0)
 }

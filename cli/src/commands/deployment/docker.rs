@@ -24,7 +24,7 @@ pub struct RunArgs {
         allow_hyphen_values = true,
         value_name = "ARGS"
     )]
-    words: Vec<String>,
+    arguments: Vec<String>,
 }
 
 /// Returns whether a file is a Compose file or contains `docker run` commands, based on its
@@ -54,21 +54,22 @@ pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     let directory = path.parent().unwrap_or(Path::new("/"));
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let beside = bramble_compose::parse_env_file(
+    let env_file = bramble_compose::parse_env_file(
         &std::fs::read_to_string(directory.join(".env")).unwrap_or_default(),
     );
-    let variable = |name: &str| std::env::var(name).ok().or_else(|| beside.get(name).cloned());
-    let (definition, made) = project::translate(client, (content, &name), &variable, args).await?;
-    print_notes(client, &made).await;
+    let variable = |name: &str| std::env::var(name).ok().or_else(|| env_file.get(name).cloned());
+    let (definition, translation) =
+        project::translate(client, (content, &name), &variable, args).await?;
+    print_notes(client, &translation).await;
     Ok(definition)
 }
 
-async fn definition(client: &Client, made: Translation) -> Value {
-    print_notes(client, &made).await;
-    Translation::definition(made.apps)
+async fn definition(client: &Client, translation: Translation) -> Value {
+    print_notes(client, &translation).await;
+    Translation::definition(translation.apps)
 }
 
-async fn print_notes(client: &Client, made: &Translation) {
+async fn print_notes(client: &Client, translation: &Translation) {
     let mut taken = BTreeMap::new();
     // If this request fails, the deployment reports the error.
     if let Ok(apps) = client.get("/v2/apps").await {
@@ -77,21 +78,23 @@ async fn print_notes(client: &Client, made: &Translation) {
             taken.extend(ports.map(|port| (port, text(app, "id").to_string())));
         }
     }
-    for note in bramble_compose::port_conflicts(&made.apps, &taken).iter().chain(&made.notes) {
+    for note in
+        bramble_compose::port_conflicts(&translation.apps, &taken).iter().chain(&translation.notes)
+    {
         note!("note: {note}");
     }
 }
 
 /// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
-pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<u8> {
-    let RunWords { options, words } = match bramble_compose::split_run(&args.words) {
+pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<u8> {
+    let RunWords { options, words: arguments } = match bramble_compose::split_run(&args.arguments) {
         Ok(read) => read,
         Err(error) => {
             note!("bramble: {error:#}");
             return Ok(runs::EXIT_NO_RUN);
         }
     };
-    let has = |name: &str| options.iter().any(|(own, value)| own == name && value == "true");
+    let has = |name: &str| options.iter().any(|(option, value)| option == name && value == "true");
     if !has("detach") {
         if has("interactive") || has("tty") {
             note!(
@@ -99,30 +102,30 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<
                  with -d, then use `bramble exec -t`"
             );
         }
-        return run_once(client, common, &words, has("rm")).await.or_else(|error| {
+        return run_once(client, global, &arguments, has("rm")).await.or_else(|error| {
             // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's own.
             note!("bramble: {error:#}");
             Ok(runs::EXIT_NO_RUN)
         });
     }
-    let made = bramble_compose::run_words(&words)?;
-    let app = definition(client, made).await;
+    let translation = bramble_compose::run_words(&arguments)?;
+    let app = definition(client, translation).await;
     let id = text(&app, "id").to_string();
     let body = app.to_string().into_bytes();
-    let answer = match client.call(Method::POST, "/v2/apps", Some(&body)).await {
+    let response = match client.call(Method::POST, "/v2/apps", Some(&body)).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             bail!(
                 "app {id} already exists. Use --name NAME, or remove it with `bramble rm \
                  {id}`"
             )
         }
-        answer => answer?,
+        response => response?,
     };
     let wait = deploy::WaitArgs { wait: true, timeout: 300 };
-    let code = deploy::report(client, common, &answer, &[&id], &wait).await?;
-    if !common.json {
-        let seen = client.get(&app_path(&id)).await?;
-        let tasks = seen.get("app").map(|app| list(app, "tasks")).unwrap_or_default();
+    let code = deploy::report(client, global, &response, &[&id], &wait).await?;
+    if !global.json {
+        let status = client.get(&app_path(&id)).await?;
+        let tasks = status.get("app").map(|app| list(app, "tasks")).unwrap_or_default();
         for task in tasks {
             let ports: Vec<String> = list(task, "ports")
                 .iter()
@@ -141,22 +144,22 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<
 /// Runs a command to completion and returns its exit code.
 async fn run_once(
     client: &Client,
-    common: &GlobalArgs,
-    words: &[String],
-    forget: bool,
+    global: &GlobalArgs,
+    arguments: &[String],
+    remove: bool,
 ) -> Result<u8> {
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
-    let words: Vec<String> = ["-d".to_string()].iter().chain(words).cloned().collect();
-    let app = definition(client, bramble_compose::run_words(&words)?).await;
+    let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
+    let app = definition(client, bramble_compose::run_words(&arguments)?).await;
     let body = app.to_string().into_bytes();
-    let answer = client.call(Method::POST, "/v1/bramble/runs", Some(&body)).await?;
+    let response = client.call(Method::POST, "/v1/bramble/runs", Some(&body)).await?;
     let started: RunStarted =
-        serde_json::from_value(answer.clone()).context("failed to parse the response")?;
-    if common.json {
-        print_json(&answer)?;
+        serde_json::from_value(response.clone()).context("failed to parse the response")?;
+    if global.json {
+        print_json(&response)?;
     }
     let code = runs::attach(client, &started).await;
-    if forget {
+    if remove {
         client.call(Method::DELETE, &runs::path(&started.job), None).await?;
     }
     code

@@ -41,7 +41,7 @@ pub(crate) async fn translate(
         None => bramble_compose::project_name(content, variable).context("translation failed")?,
         named => named,
     };
-    let into = |group: &str| {
+    let translate_into = |group: &str| {
         bramble_compose::compose(content, group, variable).context("translation failed")
     };
     // For compatibility, a file in the root directory is deployed under its project name.
@@ -49,7 +49,7 @@ pub(crate) async fn translate(
     let directory = project_id(directory.unwrap_or("compose"));
     let named = named.as_deref().map(project_id);
     let chosen = args.project_name.as_deref().map(project_id);
-    let file = into(&directory)?.apps;
+    let file = translate_into(&directory)?.apps;
     let cluster = Cluster::read(client).await?;
     let group = match &chosen {
         Some(group) => group.clone(),
@@ -60,10 +60,10 @@ pub(crate) async fn translate(
     if project != group {
         note!("note: project {project} keeps its group /{group}, which has its data");
     }
-    let mut made = into(&group)?;
-    made.apps.iter_mut().for_each(|app| app["labels"][LABEL_PROJECT] = json!(project));
-    let (wanted, deployed) = (services(&made.apps), services(cluster.apps_in(&group)));
-    let orphans: Vec<_> = deployed.keys().filter(|name| !wanted.contains_key(*name)).collect();
+    let mut translation = translate_into(&group)?;
+    translation.apps.iter_mut().for_each(|app| app["labels"][LABEL_PROJECT] = json!(project));
+    let (desired, deployed) = (services(&translation.apps), services(cluster.apps_in(&group)));
+    let orphans: Vec<_> = deployed.keys().filter(|name| !desired.contains_key(*name)).collect();
     for name in &orphans {
         match args.remove_orphans {
             true => note!("note: removing /{group}/{name}, which is not in the file"),
@@ -75,11 +75,11 @@ pub(crate) async fn translate(
     }
     // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
     let definition = match (orphans.is_empty(), args.remove_orphans) {
-        (true, _) => Translation::definition(made.apps.clone()),
-        (false, true) => json!({ "id": format!("/{group}"), "apps": made.apps }),
-        (false, false) => json!(made.apps),
+        (true, _) => Translation::definition(translation.apps.clone()),
+        (false, true) => json!({ "id": format!("/{group}"), "apps": translation.apps }),
+        (false, false) => json!(translation.apps),
     };
-    Ok((definition, made))
+    Ok((definition, translation))
 }
 
 /// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
@@ -120,10 +120,11 @@ impl Cluster {
     }
 
     fn group_for(&self, file: &[Value], named: Option<&str>, directory: &str) -> Result<String> {
-        let (wanted, deployed) = (services(file), services(self.apps_in(directory)));
-        let same = wanted.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
-        let is_alike = !deployed.is_empty() && wanted == deployed;
-        let has_data = |group: &str| wanted.keys().any(|service| self.has_data(group, service));
+        let (desired, deployed) = (services(file), services(self.apps_in(directory)));
+        let same =
+            desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
+        let is_alike = !deployed.is_empty() && desired == deployed;
+        let has_data = |group: &str| desired.keys().any(|service| self.has_data(group, service));
         let name = named.unwrap_or(directory);
         if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
             bail!(
@@ -138,16 +139,16 @@ impl Cluster {
             )
         };
         if name == directory {
-            let shared = wanted.keys().filter(|service| deployed.contains_key(*service)).count();
+            let shared = desired.keys().filter(|service| deployed.contains_key(*service)).count();
             let is_foreign = shared > 0
-                && (same == 0 || (shared < wanted.len() && shared * 2 <= deployed.len()));
+                && (same == 0 || (shared < desired.len() && shared * 2 <= deployed.len()));
             return if is_foreign && has_data(directory) {
                 ambiguous("NAME")
             } else {
                 Ok(name.into())
             };
         }
-        let overlaps = wanted.keys().any(|service| deployed.contains_key(service));
+        let overlaps = desired.keys().any(|service| deployed.contains_key(service));
         match self.owner(directory) {
             _ if self.owner(name).is_some() => Ok(name.into()),
             Some(owner) => Ok(if owner == name { directory } else { name }.into()),

@@ -24,34 +24,34 @@ pub struct RollbackArgs {
     wait: WaitArgs,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: RollbackArgs) -> Result<u8> {
-    let back = match args.version {
+pub async fn run(client: &Client, global: &GlobalArgs, args: RollbackArgs) -> Result<u8> {
+    let target = match args.version {
         Some(version) => RollbackTargetView { version, image: None },
         None => rollback_target(client, &args.app).await?,
     };
     let path = format!("{}?force={}", app_path(&args.app), args.force);
-    let body = json!({ "version": back.version }).to_string();
-    let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    note!("{}", render(&args.app, &back));
-    deploy::report(client, common, &answer, &[&args.app], &args.wait).await
+    let body = json!({ "version": target.version }).to_string();
+    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
+    note!("{}", render(&args.app, &target));
+    deploy::report(client, global, &response, &[&args.app], &args.wait).await
 }
 
-fn render(app: &str, back: &RollbackTargetView) -> String {
+fn render(app: &str, target: &RollbackTargetView) -> String {
     let app = app.trim_matches('/');
-    match &back.image {
-        Some(image) => format!("rolling back {app} to {image} (version {})", back.version),
-        None => format!("rolling back {app} to version {}", back.version),
+    match &target.image {
+        Some(image) => format!("rolling back {app} to {image} (version {})", target.version),
+        None => format!("rolling back {app} to version {}", target.version),
     }
 }
 
 async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let answer = why::fetch(client, app).await?;
-    if answer.get("wayBack").is_none() {
+    let response = why::fetch(client, app).await?;
+    if response.get("wayBack").is_none() {
         return previous_version(client, app).await;
     }
-    let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
+    let why: Why = serde_json::from_value(response).context("failed to parse the response")?;
     match why.way_back {
-        Some(back) => Ok(back),
+        Some(target) => Ok(target),
         None => bail!("{app} has no earlier working version. Specify a version to roll back to"),
     }
 }
@@ -59,8 +59,8 @@ async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetVie
 /// Returns the version before the current one. This is the fallback for older nodes, which do not
 /// report which versions worked.
 async fn previous_version(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let answer: Value = client.get(&format!("{}/versions", app_path(app))).await?;
-    match list(&answer, "versions").get(1).and_then(Value::as_str) {
+    let response: Value = client.get(&format!("{}/versions", app_path(app))).await?;
+    match list(&response, "versions").get(1).and_then(Value::as_str) {
         Some(version) => Ok(RollbackTargetView { version: version.into(), image: None }),
         None => bail!("{app} has no earlier version"),
     }

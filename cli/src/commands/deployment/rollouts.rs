@@ -17,35 +17,35 @@ pub struct DecisionArgs {
     wait: WaitArgs,
 }
 
-pub async fn promote(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
-    send_decision(client, common, args, "promote").await
+pub async fn promote(client: &Client, global: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, global, args, "promote").await
 }
 
-pub async fn withdraw(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
-    send_decision(client, common, args, "withdraw").await
+pub async fn withdraw(client: &Client, global: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, global, args, "withdraw").await
 }
 
 async fn send_decision(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     args: DecisionArgs,
-    word: &str,
+    action: &str,
 ) -> Result<u8> {
     let all = in_progress(client).await?;
     let deployment = find_deployment(&all, &args.name)?;
-    if word == "promote" {
+    if action == "promote" {
         can_be_promoted(deployment, &args.name)?;
     }
-    let path = format!("/v1/bramble/deployments/{}/{word}", deployment.id);
-    let answer = client.call(Method::POST, &path, None).await?;
+    let path = format!("/v1/bramble/deployments/{}/{action}", deployment.id);
+    let response = client.call(Method::POST, &path, None).await?;
     let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
-    deploy::report(client, common, &answer, &apps, &args.wait).await
+    deploy::report(client, global, &response, &apps, &args.wait).await
 }
 
 /// Returns the deployments in progress.
 pub async fn in_progress(client: &Client) -> Result<Vec<DeploymentView>> {
-    let answer = client.get("/v1/bramble/deployments").await?;
-    serde_json::from_value(answer).context("failed to parse the deployment list")
+    let response = client.get("/v1/bramble/deployments").await?;
+    serde_json::from_value(response).context("failed to parse the deployment list")
 }
 
 /// Finds the deployment whose ID is `name`, or else the deployment that changes the app `name`.
@@ -77,7 +77,7 @@ pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
     if !deployment.waiting {
         return Vec::new();
     }
-    let what = |app: &RolloutView| match app.phase.as_str() {
+    let strategy = |app: &RolloutView| match app.phase.as_str() {
         "canary-waiting" => Some("canary"),
         "green-waiting" => Some("blue/green deployment"),
         _ => None,
@@ -88,7 +88,7 @@ pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
             "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
              `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
             app.app,
-            what(app)?,
+            strategy(app)?,
             new.ready,
             new.wanted,
             old.ready,
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn an_app_is_promoted_only_while_it_waits() {
-        for (phase, name, fine) in [
+        for (phase, name, allowed) in [
             ("canary-waiting", "a", true),
             ("pending", "/a", false),
             ("pending", "d", true),
             ("green-waiting", "/a/", true),
         ] {
             let known = view("d", "/a", phase);
-            assert_eq!(can_be_promoted(&known, name).is_ok(), fine, "{phase} {name}");
+            assert_eq!(can_be_promoted(&known, name).is_ok(), allowed, "{phase} {name}");
         }
     }
 

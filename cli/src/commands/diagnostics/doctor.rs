@@ -23,18 +23,18 @@ const EXIT_FOUND: u8 = 1;
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
     host: String,
-    what: String,
+    problem: String,
     advice: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let (agents, alerts) = match client.get("/v1/bramble/status").await {
         Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
             (Vec::new(), vec![AlertView::no_quorum(&message)])
         }
-        answer => {
+        response => {
             let status: Status =
-                serde_json::from_value(answer?).context("failed to parse the status")?;
+                serde_json::from_value(response?).context("failed to parse the status")?;
             // Only the leader knows which nodes are connected.
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }
@@ -42,50 +42,51 @@ pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
     // Skip the alert kinds that concern apps or duplicate the findings of `examine`.
     let alerts =
         alerts.into_iter().filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
-    let alerts = alerts.map(|a| Finding { host: a.subject, what: a.what, advice: a.remedy });
-    let mut found: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
+    let alerts = alerts.map(|a| Finding { host: a.subject, problem: a.what, advice: a.remedy });
+    let mut findings: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
     if agents.is_empty() && client.is_local() {
-        found.extend(local_findings(common));
+        findings.extend(local_findings(global));
     }
-    if common.json {
-        let finding = |f: &Finding| json!({ "host": f.host, "what": f.what, "advice": f.advice });
-        print_json(&found.iter().map(finding).collect())?;
+    if global.json {
+        let finding =
+            |f: &Finding| json!({ "host": f.host, "what": f.problem, "advice": f.advice });
+        print_json(&findings.iter().map(finding).collect())?;
     } else {
-        print(&render(&found, agents.len()))?;
+        print(&render(&findings, agents.len()))?;
     }
-    Ok(if found.is_empty() { 0 } else { EXIT_FOUND })
+    Ok(if findings.is_empty() { 0 } else { EXIT_FOUND })
 }
 
 /// Reads the local agent's alerts from disk, because the agent cannot report them without a leader.
-fn local_findings(common: &GlobalArgs) -> impl Iterator<Item = Finding> {
-    let bytes = std::fs::read(common.run_dir().join(ALERTS_FILE)).unwrap_or_default();
+fn local_findings(global: &GlobalArgs) -> impl Iterator<Item = Finding> {
+    let bytes = std::fs::read(global.run_dir().join(ALERTS_FILE)).unwrap_or_default();
     let alerts: Vec<HostAlert> = codec::from_bytes(&bytes).unwrap_or_default();
     alerts.into_iter().map(|alert| Finding {
         host: "this node".into(),
-        what: alert.describe(),
+        problem: alert.describe(),
         advice: alert.remedy(),
     })
 }
 
-fn render(found: &[Finding], agents: usize) -> String {
-    if found.is_empty() {
+fn render(findings: &[Finding], agents: usize) -> String {
+    if findings.is_empty() {
         return match agents {
             1 => "no problems found on 1 node\n".into(),
             _ => format!("no problems found on {agents} nodes\n"),
         };
     }
-    let line = |f: &Finding| format!("{}: {}\n  {}\n", f.host, f.what, f.advice);
-    found.iter().map(line).collect()
+    let line = |f: &Finding| format!("{}: {}\n  {}\n", f.host, f.problem, f.advice);
+    findings.iter().map(line).collect()
 }
 
 /// Returns all problems found on one node.
 fn examine(agent: &AgentView) -> Vec<Finding> {
-    let finding = |(what, advice): (String, &str)| Finding {
+    let finding = |(problem, advice): (String, &str)| Finding {
         host: agent.name.clone(),
-        what,
+        problem,
         advice: advice.into(),
     };
-    let found = match (&agent.hardware, agent.connected) {
+    let findings = match (&agent.hardware, agent.connected) {
         (Some(hardware), _) => hardware_findings(hardware),
         (None, true) => Vec::new(),
         (None, false) => {
@@ -93,17 +94,17 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
         }
     };
     let ports = agent.occupied_ports.iter().map(|port| {
-        let what = format!("service port {port} is in use by another process or task");
-        (what, "choose another service port for the app, or connect through other nodes")
+        let problem = format!("service port {port} is in use by another process or task");
+        (problem, "choose another service port for the app, or connect through other nodes")
     });
     let alerts = agent.hardware.iter().flat_map(|hardware| &hardware.alerts);
     let alerts = alerts.map(|alert| finding((alert.describe(), &alert.remedy())));
-    found.into_iter().chain(ports).map(finding).chain(alerts).collect()
+    findings.into_iter().chain(ports).map(finding).chain(alerts).collect()
 }
 
 fn hardware_findings(hardware: &HardwareView) -> Vec<(String, &'static str)> {
-    let mut found: Vec<(String, &'static str)> = Vec::new();
-    let when = |word: &Option<String>| match word.as_deref() {
+    let mut findings: Vec<(String, &'static str)> = Vec::new();
+    let when = |reading: &Option<String>| match reading.as_deref() {
         Some("now") => Some("now"),
         Some("earlier") => Some("since boot"),
         _ => None,
@@ -111,43 +112,43 @@ fn hardware_findings(hardware: &HardwareView) -> Vec<(String, &'static str)> {
     if let Some(when) = when(&hardware.undervoltage) {
         let advice = "use a stronger power supply and a short, thick cable; undervoltage can corrupt \
              files";
-        found.push((format!("undervoltage detected {when}"), advice));
+        findings.push((format!("undervoltage detected {when}"), advice));
     }
     if let Some(when) = when(&hardware.throttled) {
         let advice = "improve cooling or use a stronger power supply; performance is reduced";
-        found.push((format!("CPU throttling detected {when}"), advice));
+        findings.push((format!("CPU throttling detected {when}"), advice));
     }
     if let Some(degrees) = hardware.temperature.filter(|degrees| *degrees >= HOT_C) {
-        found.push((format!("temperature is {degrees} degrees Celsius"), "improve cooling"));
+        findings.push((format!("temperature is {degrees} degrees Celsius"), "improve cooling"));
     }
     if let Some(percent) = hardware.disk_wear.filter(|percent| *percent >= WORN_PERCENT) {
-        let what = format!("SD card reports {percent}% of its lifetime used");
-        found.push((what, "drain the node and replace the SD card before it loses writes"));
+        let problem = format!("SD card reports {percent}% of its lifetime used");
+        findings.push((problem, "drain the node and replace the SD card before it loses writes"));
     }
     if let Some(left) = hardware.disk_left {
         let advice = "run `bramble images prune` to remove unused images and `bramble volume ls` to \
              find data of removed apps; files outside bramble may also use space";
-        found.push((format!("disk is nearly full: {left} MiB free"), advice));
+        findings.push((format!("disk is nearly full: {left} MiB free"), advice));
     }
     if !hardware.memory_limits {
         let advice = "add cgroup_enable=memory cgroup_memory=1 to the kernel command line \
              (cmdline.txt on a Raspberry Pi) and reboot";
-        found.push(("kernel does not enforce memory limits".into(), advice));
+        findings.push(("kernel does not enforce memory limits".into(), advice));
     }
-    found
+    findings
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn words(hardware: HardwareView) -> Vec<String> {
-        hardware_findings(&hardware).into_iter().map(|(what, _)| what).collect()
+    fn descriptions(hardware: HardwareView) -> Vec<String> {
+        hardware_findings(&hardware).into_iter().map(|(problem, _)| problem).collect()
     }
 
     #[test]
     fn reports_only_actual_problems() {
-        let well = HardwareView {
+        let healthy = HardwareView {
             temperature: Some(74),
             undervoltage: Some("never".into()),
             throttled: Some("never".into()),
@@ -156,18 +157,18 @@ mod tests {
             memory_limits: true,
             ..HardwareView::default()
         };
-        assert_eq!(words(well.clone()), Vec::<String>::new());
-        let ill = HardwareView {
+        assert_eq!(descriptions(healthy.clone()), Vec::<String>::new());
+        let faulty = HardwareView {
             temperature: Some(83),
             undervoltage: Some("now".into()),
             throttled: Some("earlier".into()),
             disk_wear: Some(90),
             disk_left: Some(96),
             memory_limits: false,
-            ..well
+            ..healthy
         };
         assert_eq!(
-            words(ill),
+            descriptions(faulty),
             [
                 "undervoltage detected now",
                 "CPU throttling detected since boot",
@@ -177,7 +178,8 @@ mod tests {
                 "kernel does not enforce memory limits",
             ]
         );
-        let finding = Finding { host: "pi-1".into(), what: "hot".into(), advice: "cool it".into() };
+        let finding =
+            Finding { host: "pi-1".into(), problem: "hot".into(), advice: "cool it".into() };
         assert_eq!(render(&[finding], 2), "pi-1: hot\n  cool it\n");
         assert_eq!(render(&[], 2), "no problems found on 2 nodes\n");
     }

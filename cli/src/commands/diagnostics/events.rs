@@ -20,37 +20,42 @@ pub struct EventsArgs {
     app: Option<String>,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: EventsArgs) -> Result<u8> {
-    let mut answer = open(client).await?;
+pub async fn run(client: &Client, global: &GlobalArgs, args: EventsArgs) -> Result<u8> {
+    let mut response = open(client).await?;
     loop {
-        if !copy(answer, common, &args).await? {
+        if !copy(response, global, &args).await? {
             return Ok(0);
         }
         // The leader changed or the node is restarting.
         note!("connection lost; some events may be missing");
-        answer = with_retries(|| open(client)).await?;
+        response = with_retries(|| open(client)).await?;
     }
 }
 
 async fn open(client: &Client) -> Result<Response<Incoming>, ClientError> {
     let headers = [("Accept", "text/event-stream")];
-    let answer = client.open(Method::GET, "/v2/events?own=true", &headers, full_body(&[])).await?;
-    if !answer.status().is_success() {
-        return Err(response_error(answer).await);
+    let response =
+        client.open(Method::GET, "/v2/events?own=true", &headers, full_body(&[])).await?;
+    if !response.status().is_success() {
+        return Err(response_error(response).await);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Prints events until the connection is lost. Returns `false` if standard output is closed.
-async fn copy(answer: Response<Incoming>, common: &GlobalArgs, args: &EventsArgs) -> Result<bool> {
-    let (mut body, mut open) = (answer.into_body(), Vec::new());
+async fn copy(
+    response: Response<Incoming>,
+    global: &GlobalArgs,
+    args: &EventsArgs,
+) -> Result<bool> {
+    let (mut body, mut open) = (response.into_body(), Vec::new());
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         open.extend_from_slice(&data);
         while let Some(end) = open.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = open.drain(..=end).collect();
             let Some(event) = event(&line, args.app.as_deref()) else { continue };
-            let line = if common.json { event.to_string() } else { render(&event) };
+            let line = if global.json { event.to_string() } else { render(&event) };
             if !write(format!("{}\n", escape_line(&line)).as_bytes())? {
                 return Ok(false);
             }
@@ -64,23 +69,23 @@ fn event(line: &[u8], app: Option<&str>) -> Option<Value> {
     let event: Value = serde_json::from_slice(line.strip_prefix(b"data:")?).ok()?;
     let names = |app: &str| {
         // This also matches the last segment of a longer ID.
-        let wanted = format!("/{}\"", app.trim_matches('/'));
-        event.to_string().contains(&wanted)
+        let suffix = format!("/{}\"", app.trim_matches('/'));
+        event.to_string().contains(&suffix)
     };
     app.is_none_or(names).then_some(event)
 }
 
 fn render(event: &Value) -> String {
-    let subject = SUBJECTS.iter().find_map(|place| event.pointer(place)?.as_str());
-    let more = ["taskStatus", "state", "host", "alive", "reason", "message"].map(|key| match event
-        .get(key)
-    {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Bool(alive)) => if *alive { "healthy" } else { "unhealthy" }.into(),
-        _ => String::new(),
+    let subject = SUBJECTS.iter().find_map(|pointer| event.pointer(pointer)?.as_str());
+    let details = ["taskStatus", "state", "host", "alive", "reason", "message"].map(|key| {
+        match event.get(key) {
+            Some(Value::String(text)) => text.clone(),
+            Some(Value::Bool(alive)) => if *alive { "healthy" } else { "unhealthy" }.into(),
+            _ => String::new(),
+        }
     });
     let first = [text(event, "timestamp"), text(event, "eventType"), subject.unwrap_or_default()];
-    let all = first.into_iter().chain(more.iter().map(String::as_str));
+    let all = first.into_iter().chain(details.iter().map(String::as_str));
     all.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("  ")
 }
 

@@ -63,7 +63,7 @@ pub struct SupportArgs {
     file: Option<PathBuf>,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: SupportArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Result<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
@@ -80,16 +80,16 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: SupportArgs) -> Res
     };
     let mut apps = Vec::new();
     for (name, path) in API_FILES {
-        let answer = match client.get(path).await {
-            Ok(answer) => answer,
+        let response = match client.get(path).await {
+            Ok(response) => response,
             // A failed request is useful diagnostic information too.
             Err(error) => Value::String(format!("{error}")),
         };
         if name == "apps.json" {
-            let all = answer.get("apps").and_then(Value::as_array).into_iter().flatten();
+            let all = response.get("apps").and_then(Value::as_array).into_iter().flatten();
             apps = all.filter_map(|app| Some(app.get("id")?.as_str()?.to_string())).collect();
         }
-        add(name, &serde_json::to_vec_pretty(&without_secrets(answer))?)?;
+        add(name, &serde_json::to_vec_pretty(&without_secrets(response))?)?;
     }
     for app in apps.iter().take(WHY_APPS_MAX) {
         let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
@@ -100,14 +100,14 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: SupportArgs) -> Res
     }
     let metrics =
         client.open(Method::GET, "/metrics/prometheus", &[], crate::client::full_body(&[]));
-    if let Ok(answer) = metrics.await
-        && let Ok(body) = answer.into_body().collect().await
+    if let Ok(response) = metrics.await
+        && let Ok(body) = response.into_body().collect().await
     {
         add("metrics.txt", &body.to_bytes())?;
     }
-    for (name, words) in COMMANDS {
+    for (name, command) in COMMANDS {
         // Skip commands that this host does not have.
-        if let Ok(output) = Command::new(words[0]).args(&words[1..]).output() {
+        if let Ok(output) = Command::new(command[0]).args(&command[1..]).output() {
             add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;
         }
     }
@@ -115,7 +115,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: SupportArgs) -> Res
         .into_inner()?
         .finish()
         .with_context(|| format!("failed to write {}", path.display()))?;
-    if !common.json {
+    if !global.json {
         print(&format!(
             "wrote {}. It excludes app commands, environment variables and labels. It \
              includes node, app and image names, addresses and bramble's log\n",
@@ -131,8 +131,8 @@ fn without_secrets(value: Value) -> Value {
         Value::Object(fields) => {
             let fields = fields.into_iter().map(|(key, value)| match hidden(&key, &value) {
                 true => {
-                    let told = format!("redacted, {} characters", value.to_string().len());
-                    (key, Value::String(told))
+                    let redacted = format!("redacted, {} characters", value.to_string().len());
+                    (key, Value::String(redacted))
                 }
                 false => (key, without_secrets(value)),
             });
@@ -199,14 +199,14 @@ mod tests {
             "lastTaskFailure": {"message": "fetching http://me:hidden@files/a?token=hidden: 404, no"},
             "healthChecks": [{"path": "/up?key=hidden"}],
             "container": {"docker": {"image": "redis", "parameters": [{"value": "hidden"}]}}}]});
-        let told = without_secrets(app).to_string();
+        let redacted = without_secrets(app).to_string();
         assert!(
-            !told.contains("hidden") && told.contains("redis") && told.contains("/a"),
-            "{told}"
+            !redacted.contains("hidden") && redacted.contains("redis") && redacted.contains("/a"),
+            "{redacted}"
         );
         assert!(
-            told.contains("http://...@files/a?... 404, no") && told.contains("/up?..."),
-            "{told}"
+            redacted.contains("http://...@files/a?... 404, no") && redacted.contains("/up?..."),
+            "{redacted}"
         );
     }
 }

@@ -39,18 +39,18 @@ struct AppRow {
     errors: f64,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: TopArgs) -> Result<u8> {
-    let once = args.once || common.json || !std::io::stdout().is_terminal();
-    let (mut before, mut at) = (sample(client).await?, Instant::now());
+pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<u8> {
+    let once = args.once || global.json || !std::io::stdout().is_terminal();
+    let (mut previous, mut at) = (sample(client).await?, Instant::now());
     loop {
         tokio::time::sleep(Duration::from_secs(args.delay)).await;
         let now = sample(client).await?;
         let seconds = at.elapsed().as_secs_f64();
-        if common.json {
-            print_json(&as_json(&before, &now, seconds))?;
+        if global.json {
+            print_json(&as_json(&previous, &now, seconds))?;
             return Ok(0);
         }
-        let text = render(&before, &now, seconds);
+        let text = render(&previous, &now, seconds);
         if !once {
             crate::output::write(CLEAR.as_bytes())?;
         }
@@ -58,73 +58,78 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: TopArgs) -> Result<
         if once {
             return Ok(0);
         }
-        (before, at) = (now, Instant::now());
+        (previous, at) = (now, Instant::now());
     }
 }
 
 async fn sample(client: &Client) -> Result<Vec<NodeUsageView>> {
-    let answer = client.get("/v1/bramble/usage").await?;
-    serde_json::from_value(answer).context("failed to parse the response")
+    let response = client.get("/v1/bramble/usage").await?;
+    serde_json::from_value(response).context("failed to parse the response")
 }
 
 /// Returns the average number of busy cores between two CPU time samples (in milliseconds).
-fn busy(before: u64, now: u64, seconds: f64) -> f64 {
-    now.saturating_sub(before) as f64 / 1000.0 / seconds
+fn busy(previous: u64, now: u64, seconds: f64) -> f64 {
+    now.saturating_sub(previous) as f64 / 1000.0 / seconds
 }
 
 fn node_cpu_usage(
-    before: &[NodeUsageView],
+    previous: &[NodeUsageView],
     now: &[NodeUsageView],
     seconds: f64,
 ) -> Vec<(String, f64)> {
-    let cpus = |machine: &NodeUsageView| {
-        let earlier = before.iter().find(|one| one.id == machine.id)?.measured.machine.busy_ms;
-        Some(busy(earlier, machine.measured.machine.busy_ms, seconds))
+    let cpus = |node: &NodeUsageView| {
+        let earlier = previous.iter().find(|entry| entry.id == node.id)?.measured.machine.busy_ms;
+        Some(busy(earlier, node.measured.machine.busy_ms, seconds))
     };
-    now.iter().map(|one| (one.name.clone(), cpus(one).unwrap_or_default())).collect()
+    now.iter().map(|entry| (entry.name.clone(), cpus(entry).unwrap_or_default())).collect()
 }
 
-fn apps(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> BTreeMap<String, AppRow> {
+fn apps(
+    previous: &[NodeUsageView],
+    now: &[NodeUsageView],
+    seconds: f64,
+) -> BTreeMap<String, AppRow> {
     let mut rows: BTreeMap<String, AppRow> = BTreeMap::new();
-    for machine in now {
-        let earlier = before.iter().find(|one| one.id == machine.id).map(|one| &one.measured);
-        for task in &machine.measured.tasks {
-            let known = earlier.and_then(|all| all.tasks.iter().find(|one| one.id == task.id));
+    for node in now {
+        let earlier =
+            previous.iter().find(|entry| entry.id == node.id).map(|entry| &entry.measured);
+        for task in &node.measured.tasks {
+            let known = earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
             // A task that started after the previous sample used all its CPU time since then.
             row.cpus += busy(known.map_or(0, |known| known.busy_ms), task.busy_ms, seconds);
         }
-        for (app, traffic) in &machine.measured.traffic {
+        for (app, traffic) in &node.measured.traffic {
             let Some(known) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
             let rate = |count: fn(&AppTraffic) -> u64| {
                 count(traffic).saturating_sub(count(known)) as f64 / seconds
             };
             let row = rows.entry(app.to_string()).or_default();
-            row.requests += rate(|one| one.requests);
-            row.errors += rate(|one| one.errors);
+            row.requests += rate(|entry| entry.requests);
+            row.errors += rate(|entry| entry.errors);
         }
     }
     rows
 }
 
-fn render(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
+fn render(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
     let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
-    for ((name, cpus), machine) in node_cpu_usage(before, now, seconds).into_iter().zip(now) {
-        let whole = &machine.measured.machine;
-        let memory = whole.memory_bytes.saturating_sub(whole.memory_available_bytes);
-        let heat = machine.measured.vitals.temperature_c;
+    for ((name, cpus), node) in node_cpu_usage(previous, now, seconds).into_iter().zip(now) {
+        let host = &node.measured.machine;
+        let memory = host.memory_bytes.saturating_sub(host.memory_available_bytes);
+        let temperature = node.measured.vitals.temperature_c;
         table.row(vec![
             name,
-            format!("{cpus:.2}/{}", whole.cpus),
-            format!("{}/{}", size(memory), size(whole.memory_bytes)),
-            size(whole.disk_free_bytes),
-            heat.map_or_else(|| "-".into(), |degrees| format!("{degrees}C")),
+            format!("{cpus:.2}/{}", host.cpus),
+            format!("{}/{}", size(memory), size(host.memory_bytes)),
+            size(host.disk_free_bytes),
+            temperature.map_or_else(|| "-".into(), |degrees| format!("{degrees}C")),
         ]);
     }
-    let mut rows: Vec<(String, AppRow)> = apps(before, now, seconds).into_iter().collect();
-    rows.sort_by(|(_, one), (_, other)| other.cpus.total_cmp(&one.cpus));
+    let mut rows: Vec<(String, AppRow)> = apps(previous, now, seconds).into_iter().collect();
+    rows.sort_by(|(_, entry), (_, other)| other.cpus.total_cmp(&entry.cpus));
     let mut list = Table::new(&["APP", "TASKS", "CPUS", "MEMORY", "REQUESTS/S", "ERRORS/S"]);
     for (app, row) in rows.iter().take(APPS_SHOWN) {
         list.row(vec![
@@ -139,15 +144,15 @@ fn render(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> Stri
     format!("{}\n{}", table.render(), list.render())
 }
 
-fn as_json(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> serde_json::Value {
-    let machine = |(name, cpus): (String, f64)| json!({"name": name, "cpus": cpus});
+fn as_json(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> serde_json::Value {
+    let node = |(name, cpus): (String, f64)| json!({"name": name, "cpus": cpus});
     let app = |(app, row): (String, AppRow)| {
         json!({"app": app, "tasks": row.tasks, "cpus": row.cpus, "memoryBytes": row.memory,
             "requestsPerSecond": row.requests, "errorsPerSecond": row.errors})
     };
     json!({
-        "machines": node_cpu_usage(before, now, seconds).into_iter().map(machine).collect::<Vec<_>>(),
-        "apps": apps(before, now, seconds).into_iter().map(app).collect::<Vec<_>>(),
+        "machines": node_cpu_usage(previous, now, seconds).into_iter().map(node).collect::<Vec<_>>(),
+        "apps": apps(previous, now, seconds).into_iter().map(app).collect::<Vec<_>>(),
     })
 }
 
@@ -167,10 +172,10 @@ mod tests {
                 memory_bytes: 2_000_000,
             };
             let traffic = AppTraffic { requests, ..AppTraffic::default() };
-            let machine = HostUsage { cpus: 4, busy_ms, ..HostUsage::default() };
+            let node = HostUsage { cpus: 4, busy_ms, ..HostUsage::default() };
             let traffic = [(AppId::new("/web"), traffic)].into();
             let measured =
-                UsageReport { machine, tasks: vec![task], traffic, ..UsageReport::default() };
+                UsageReport { machine: node, tasks: vec![task], traffic, ..UsageReport::default() };
             vec![NodeUsageView { id: "1".into(), name: "pi-1".into(), measured }]
         };
         let text = render(&at(1000, 5), &at(5000, 105), 2.0);

@@ -21,11 +21,11 @@ pub struct TrafficArgs {
     log: bool,
 }
 
-pub async fn run(common: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
-    let traffic = query_gateway(common).await?;
-    if common.json {
+pub async fn run(global: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
+    let traffic = query_gateway(global).await?;
+    if global.json {
         let app = |app: &AppTraffic| json!({"requests": app.requests, "errors": app.errors, "latency": app.latency});
-        let apps = traffic.apps.iter().map(|(id, one)| (id.0.clone(), app(one)));
+        let apps = traffic.apps.iter().map(|(id, counters)| (id.0.clone(), app(counters)));
         let apps: serde_json::Map<String, serde_json::Value> = apps.collect();
         print_json(&json!({"seconds": traffic.seconds, "apps": apps,
             "log": traffic.log.iter().map(entry).collect::<Vec<_>>()}))?;
@@ -39,8 +39,8 @@ pub async fn run(common: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
     Ok(0)
 }
 
-async fn query_gateway(common: &GlobalArgs) -> Result<Traffic> {
-    let socket = common.run_dir().join(GATEWAY_SOCKET);
+async fn query_gateway(global: &GlobalArgs) -> Result<Traffic> {
+    let socket = global.run_dir().join(GATEWAY_SOCKET);
     let hint = || {
         format!(
             "failed to query the gateway at {} (is a node running on this host?)",
@@ -111,8 +111,8 @@ mod tests {
             took_ms: 3,
             app: Some(AppId::new("/web")),
         };
-        let want = "1970-01-01T00:00:00.000Z 192.0.2.1 GET a.com/x 200 3ms /web\n";
-        assert_eq!(line(&access), want);
+        let expected = "1970-01-01T00:00:00.000Z 192.0.2.1 GET a.com/x 200 3ms /web\n";
+        assert_eq!(line(&access), expected);
         let apps = [(AppId::new("/web"), app)].into();
         let text = summary(&Traffic { seconds: 30, apps, log: vec![access] });
         let row: Vec<&str> = text.lines().last().expect("a row").split_whitespace().collect();

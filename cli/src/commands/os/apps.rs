@@ -30,25 +30,25 @@ impl ContainerCounts {
 /// # Errors
 /// An API request fails.
 pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, ContainerCounts>> {
-    let mut working: BTreeMap<String, ContainerCounts> = BTreeMap::new();
+    let mut counts: BTreeMap<String, ContainerCounts> = BTreeMap::new();
     let count = |value: &Value, key| usize::try_from(number(value, key)).unwrap_or(usize::MAX);
     for app in list(&client.get("/v2/apps").await?, "apps") {
-        working.entry(text(app, "id").into()).or_default().desired = count(app, "instances");
+        counts.entry(text(app, "id").into()).or_default().desired = count(app, "instances");
     }
     for pod in client.get("/v2/pods").await?.as_array().into_iter().flatten() {
         let instances = pod.get("scaling").map_or(0, |scaling| count(scaling, "instances"));
         let containers = list(pod, "containers").len();
-        working.entry(text(pod, "id").into()).or_default().desired = instances * containers;
+        counts.entry(text(pod, "id").into()).or_default().desired = instances * containers;
     }
-    let answer = client.get("/v2/tasks").await?;
-    for task in list(&answer, "tasks") {
-        let of_app = working.entry(text(task, "appId").into()).or_default();
+    let response = client.get("/v2/tasks").await?;
+    for task in list(&response, "tasks") {
+        let of_app = counts.entry(text(task, "appId").into()).or_default();
         of_app.add(&ps::state(task), ps::health(task));
     }
     for container in pods::containers(client).await? {
-        working.entry(container.pod).or_default().add(&container.state, container.health);
+        counts.entry(container.pod).or_default().add(&container.state, container.health);
     }
-    Ok(working)
+    Ok(counts)
 }
 
 /// Returns the first of `apps` that has fewer running or healthy containers than before.
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn app_is_missing_until_its_counts_recover() {
-        let all = |wanted, running, healthy| {
-            BTreeMap::from([("/db".into(), ContainerCounts { desired: wanted, running, healthy })])
+        let all = |desired, running, healthy| {
+            BTreeMap::from([("/db".into(), ContainerCounts { desired, running, healthy })])
         };
         let apps = ["/db".to_string(), "/failing-before".to_string()];
         for (now, expected) in [

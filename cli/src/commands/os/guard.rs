@@ -18,13 +18,15 @@ const VOTER: &str = "voter";
 /// # Errors
 /// The node still may not restart after the timeout, or an API request fails.
 pub async fn check(client: &Client, id: &str) -> Result<()> {
-    let until = Instant::now() + SETTLE_TIMEOUT;
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
         let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
         let masters: Vec<MasterView> = retry(|| read(client, "/v1/bramble/masters")).await?;
         match restart_blocker(id, &views, &masters) {
             None => return Ok(()),
-            Some(why) if Instant::now() >= until => bail!("cannot restart the node now: {why}"),
+            Some(reason) if Instant::now() >= deadline => {
+                bail!("cannot restart the node now: {reason}")
+            }
             Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
@@ -36,10 +38,10 @@ pub fn is_reachable(master: &MasterView) -> bool {
 }
 
 fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<String> {
-    let on_trial = |view: &&OsView| {
+    let is_unconfirmed = |view: &&OsView| {
         view.agent_id != id && view.slots.as_ref().is_some_and(|s| s.trial_seconds_left.is_some())
     };
-    if let Some(other) = views.iter().find(on_trial) {
+    if let Some(other) = views.iter().find(is_unconfirmed) {
         let other = &other.host;
         return Some(format!(
             "{other} is running an unconfirmed image, which is confirmed or rolled back \
@@ -47,15 +49,15 @@ fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option
         ));
     }
     let voters: Vec<_> = masters.iter().filter(|master| master.standing == VOTER).collect();
-    let mut away = voters.iter().filter(|master| master.id != id && !is_reachable(master));
-    let left = voters.iter().filter(|master| master.id != id && is_reachable(master)).count();
+    let mut unreachable = voters.iter().filter(|master| master.id != id && !is_reachable(master));
+    let reachable = voters.iter().filter(|master| master.id != id && is_reachable(master)).count();
     // With one or two masters, every restart loses quorum, so quorum loss blocks the restart only
     // if another voter is unreachable.
-    let away = away.next().filter(|_| left <= voters.len() / 2)?;
+    let unreachable = unreachable.next().filter(|_| reachable <= voters.len() / 2)?;
     Some(format!(
         "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
          remove it permanently with `bramble rm-node {0}`",
-        away.name
+        unreachable.name
     ))
 }
 
@@ -92,22 +94,26 @@ mod tests {
             (&[None, here, None], "c", None),
             (&[None, here, here, here, gone], "b", None),
         ];
-        for (heard, host, expected) in rows {
-            let masters: Vec<_> =
-                ["a", "b", "c", "d", "e"].iter().zip(heard).map(|(n, h)| master(n, *h)).collect();
-            let why = restart_blocker(host, &[], &masters);
-            assert_eq!(why.is_some(), expected.is_some(), "{heard:?} {host}: {why:?}");
-            assert!(why.unwrap_or_default().contains(expected.unwrap_or_default()));
+        for (last_seen, host, expected) in rows {
+            let masters: Vec<_> = ["a", "b", "c", "d", "e"]
+                .iter()
+                .zip(last_seen)
+                .map(|(n, h)| master(n, *h))
+                .collect();
+            let reason = restart_blocker(host, &[], &masters);
+            assert_eq!(reason.is_some(), expected.is_some(), "{last_seen:?} {host}: {reason:?}");
+            assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()));
         }
     }
 
     #[test]
     fn only_one_unconfirmed_image_at_a_time() {
-        let trial = OsSlots { trial_seconds_left: Some(9), ..OsSlots::default() };
+        let unconfirmed = OsSlots { trial_seconds_left: Some(9), ..OsSlots::default() };
         let (agent_id, host) = ("b".into(), "b".into());
-        let views = [OsView { agent_id, host, slots: Some(trial), ..OsView::default() }];
+        let views = [OsView { agent_id, host, slots: Some(unconfirmed), ..OsView::default() }];
         assert!(
-            restart_blocker("a", &views, &[]).is_some_and(|why| why.starts_with("b is running"))
+            restart_blocker("a", &views, &[])
+                .is_some_and(|reason| reason.starts_with("b is running"))
         );
         assert_eq!(restart_blocker("b", &views, &[]), None);
     }

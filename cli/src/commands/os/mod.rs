@@ -27,7 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Args, Debug)]
 pub struct OsArgs {
     #[command(subcommand)]
-    verb: OsCommand,
+    command: OsCommand,
 }
 
 #[derive(Subcommand, Debug)]
@@ -46,10 +46,10 @@ enum OsCommand {
     Update(update::UpdateArgs),
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: OsArgs) -> Result<u8> {
-    match args.verb {
-        OsCommand::Status => status(client, common).await,
-        OsCommand::Update(args) => update::run(client, common, args).await,
+pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u8> {
+    match args.command {
+        OsCommand::Status => status(client, global).await,
+        OsCommand::Update(args) => update::run(client, global, args).await,
     }
 }
 
@@ -58,38 +58,38 @@ async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T> {
 }
 
 /// Applies a timeout to a request, because the node that serves it may be shutting down.
-async fn with_timeout<T>(asked: impl Future<Output = Result<T>>) -> Result<T> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, asked).await {
-        Ok(answer) => answer,
+async fn with_timeout<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+        Ok(response) => response,
         Err(_) => bail!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
     }
 }
 
 /// Retries a request until it succeeds, fails with a client error, or times out.
-async fn retry<T>(ask: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let until = Instant::now() + RETRY_TIMEOUT;
-    let refused = |error: &Error| {
+async fn retry<T>(request: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let is_client_error = |error: &Error| {
         let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
         status.is_some_and(|status| status.is_client_error())
     };
     loop {
-        match with_timeout(ask()).await {
-            Err(error) if Instant::now() < until && !refused(&error) => {
+        match with_timeout(request()).await {
+            Err(error) if Instant::now() < deadline && !is_client_error(&error) => {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            done => return done,
+            result => return result,
         }
     }
 }
 
-async fn status(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer = client.get("/v1/bramble/os").await?;
-    if common.json {
-        print_json(&answer)?;
+async fn status(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response = client.get("/v1/bramble/os").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let views: Vec<OsView> =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     print(&table(&views))?;
     Ok(0)
 }
@@ -104,7 +104,7 @@ fn table(views: &[OsView]) -> String {
                 vec![view.host.clone(), none(), none(), none(), none(), message]
             }
             Some(slots) => {
-                let trial = slots.trial_seconds_left.map(|left| {
+                let unconfirmed = slots.trial_seconds_left.map(|left| {
                     format!("unconfirmed; reverts to slot {} in {left} s", slots.lasting)
                 });
                 let spare = slots.spare_version.as_deref();
@@ -114,7 +114,7 @@ fn table(views: &[OsView]) -> String {
                     slots.version.clone(),
                     slots.slot.clone(),
                     spare.unwrap_or(if slots.writing { "being written" } else { "empty" }).into(),
-                    trial.unwrap_or_default(),
+                    unconfirmed.unwrap_or_default(),
                 ]
             }
         };

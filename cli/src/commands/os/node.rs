@@ -79,8 +79,8 @@ impl NodeUpdate<'_> {
         self.report(&format!("{} -> {}", self.slots.version, self.file.version));
         self.upload().await?;
         let before = retry(|| container_counts(self.client)).await?;
-        let stayed = match self.drain().await {
-            Ok(stayed) => stayed,
+        let pinned_apps = match self.drain().await {
+            Ok(pinned_apps) => pinned_apps,
             Err(error) => return Err(self.back_out(error).await),
         };
         // Check again, because the previous steps may have taken minutes.
@@ -91,10 +91,10 @@ impl NodeUpdate<'_> {
         self.report(&format!("rebooting into slot {spare}"));
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that an operator drained stays drained.
-        let opens = self.stage.drained.load(Ordering::Relaxed);
-        let path = format!("os/try?alone={}&drained={}", self.is_local, !opens);
-        let tried = with_timeout(self.post(&path)).await;
-        if let Err(error) = tried
+        let will_undrain = self.stage.drained.load(Ordering::Relaxed);
+        let path = format!("os/try?alone={}&drained={}", self.is_local, !will_undrain);
+        let result = with_timeout(self.post(&path)).await;
+        if let Err(error) = result
             && !self.is_going_down().await
         {
             self.stage.restarts.store(false, Ordering::Relaxed);
@@ -144,10 +144,10 @@ impl NodeUpdate<'_> {
         self.stage.confirmed.store(true, Ordering::Relaxed);
         self.undrain().await?;
         self.report(&format!("running {}, confirmed", self.file.version));
-        if opens || self.master_only {
-            return self.wait_for_apps(&stayed, &before).await;
+        if will_undrain || self.master_only {
+            return self.wait_for_apps(&pinned_apps, &before).await;
         }
-        let and_apps = match stayed.as_slice() {
+        let and_apps = match pinned_apps.as_slice() {
             [] => String::new(),
             apps => format!("; stopped until then: {}", apps.join(", ")),
         };
@@ -182,7 +182,7 @@ impl NodeUpdate<'_> {
     async fn back_out(&self, error: Error) -> Error {
         match self.undrain().await {
             Ok(()) => error,
-            Err(closed) => error.context(format!("{closed:#}")),
+            Err(undrain_error) => error.context(format!("{undrain_error:#}")),
         }
     }
 
@@ -212,20 +212,20 @@ impl NodeUpdate<'_> {
             match self.upload_once().await? {
                 Upload::Done => break,
                 Upload::Interrupted(error) => {
-                    let verdict = error.downcast_ref::<UploadRejected>().cloned();
+                    let rejection = error.downcast_ref::<UploadRejected>().cloned();
                     // The same rejection twice means that another attempt will not help.
-                    if verdict.is_some() && verdict == last {
+                    if rejection.is_some() && rejection == last {
                         return Err(error);
                     }
                     self.report(&format!("{error:#}"));
-                    if verdict.is_none() && self.was_written().await {
+                    if rejection.is_none() && self.was_written().await {
                         break;
                     }
                     if left == 0 {
                         return Err(error);
                     }
                     self.report("retrying");
-                    last = verdict;
+                    last = rejection;
                 }
             }
             tokio::time::sleep(UPLOAD_RETRY_DELAY).await;
@@ -253,18 +253,18 @@ impl NodeUpdate<'_> {
     /// node that has not started writing by now never will.
     async fn was_written(&self) -> bool {
         let end = Instant::now() + WRITE_TIMEOUT;
-        let mut answers_until = Instant::now() + RETRY_TIMEOUT;
-        let mut seen = false;
-        while Instant::now() < end.min(answers_until) {
+        let mut response_deadline = Instant::now() + RETRY_TIMEOUT;
+        let mut observed = false;
+        while Instant::now() < end.min(response_deadline) {
             let view: Option<OsView> = self.fetch("os").await;
             match view.and_then(|view| view.slots) {
                 Some(slots) if slots.writing => {
-                    seen = true;
-                    answers_until = Instant::now() + RETRY_TIMEOUT;
+                    observed = true;
+                    response_deadline = Instant::now() + RETRY_TIMEOUT;
                 }
                 // Unless the write was observed, the spare image may be from an earlier update.
                 Some(slots) => {
-                    return seen && slots.spare_version == Some(self.file.version.clone());
+                    return observed && slots.spare_version == Some(self.file.version.clone());
                 }
                 None => {}
             }
@@ -282,14 +282,16 @@ impl NodeUpdate<'_> {
         bar.set_message(self.host.clone());
         let headers = [("Content-Type", "application/octet-stream")];
         let path = self.path("os");
-        let opened = self.client.open(Method::POST, &path, &headers, streamed(file)).await;
-        let done = match opened {
-            Ok(answer) if answer.status().is_client_error() => {
+        let result = self.client.open(Method::POST, &path, &headers, streamed(file)).await;
+        let done = match result {
+            Ok(response) if response.status().is_client_error() => {
                 bar.finish_and_clear();
-                return Err(response_error(answer).await.into());
+                return Err(response_error(response).await.into());
             }
-            Ok(answer) if !answer.status().is_success() => Err(response_error(answer).await.into()),
-            Ok(answer) => follow(answer.into_body(), &bar).await,
+            Ok(response) if !response.status().is_success() => {
+                Err(response_error(response).await.into())
+            }
+            Ok(response) => follow(response.into_body(), &bar).await,
             Err(error) => Err(error.into()),
         };
         bar.finish_and_clear();
@@ -299,8 +301,8 @@ impl NodeUpdate<'_> {
 
     async fn drain_view(&self, method: Method) -> Result<DrainView> {
         let path = self.path("drain");
-        let ask = async || Ok(self.client.call(method.clone(), &path, None).await?);
-        serde_json::from_value(retry(ask).await?).context("failed to parse the response")
+        let request = async || Ok(self.client.call(method.clone(), &path, None).await?);
+        serde_json::from_value(retry(request).await?).context("failed to parse the response")
     }
 
     /// Migrates the node's tasks. Returns the apps and pods whose tasks cannot move and restart
@@ -309,7 +311,7 @@ impl NodeUpdate<'_> {
         if self.master_only {
             return Ok(Vec::new());
         }
-        let until = Instant::now() + self.drain;
+        let deadline = Instant::now() + self.drain;
         if self.drain_view(Method::GET).await?.state == "open" {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
@@ -322,11 +324,11 @@ impl NodeUpdate<'_> {
                 }
                 return Ok(view.tasks.into_iter().map(|task| task.app).collect());
             }
-            if Instant::now() >= until {
-                let going = view.tasks.iter().filter(|task| task.goes);
-                let going: Vec<String> =
-                    going.map(|task| format!("{}: {}", task.id, task.message)).collect();
-                let message = format!("{} still has tasks: {}", self.host, going.join("; "));
+            if Instant::now() >= deadline {
+                let migrating = view.tasks.iter().filter(|task| task.goes);
+                let migrating: Vec<String> =
+                    migrating.map(|task| format!("{}: {}", task.id, task.message)).collect();
+                let message = format!("{} still has tasks: {}", self.host, migrating.join("; "));
                 return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -337,8 +339,8 @@ impl NodeUpdate<'_> {
     /// Undrains the node if this update drained it.
     pub async fn undrain(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
-            let opened = self.drain_view(Method::DELETE).await;
-            opened.with_context(|| {
+            let result = self.drain_view(Method::DELETE).await;
+            result.with_context(|| {
                 format!("failed to undrain {}{}", self.host, self.stays_drained())
             })?;
             self.stage.drained.store(false, Ordering::Relaxed);
@@ -353,8 +355,8 @@ impl NodeUpdate<'_> {
             tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
             return false;
         }
-        let until = Instant::now() + DISCONNECT_TIMEOUT;
-        while Instant::now() < until {
+        let deadline = Instant::now() + DISCONNECT_TIMEOUT;
+        while Instant::now() < deadline {
             if !self.is_healthy().await {
                 return true;
             }
@@ -370,7 +372,7 @@ impl NodeUpdate<'_> {
         apps: &[String],
         before: &BTreeMap<String, ContainerCounts>,
     ) -> Result<()> {
-        let until = Instant::now() + self.rejoin_timeout;
+        let deadline = Instant::now() + self.rejoin_timeout;
         loop {
             // Ignore errors, because the cluster may briefly have no leader.
             let now = with_timeout(container_counts(self.client)).await.ok();
@@ -378,7 +380,7 @@ impl NodeUpdate<'_> {
             if missing == Some(None) {
                 return Ok(());
             }
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 let app = missing.flatten().unwrap_or("an app");
                 let message = format!("{app} has not recovered since {} rebooted", self.host);
                 return Err(ClientError::TimedOut {
@@ -394,28 +396,28 @@ impl NodeUpdate<'_> {
     /// Waits until the node has been consistently healthy for a while, on either the new or the old
     /// image.
     async fn wait(&self, spare: &str) -> Result<BootState> {
-        let until = Instant::now() + self.rejoin_timeout;
-        let mut seen = (BootState::NotYet, Instant::now());
+        let deadline = Instant::now() + self.rejoin_timeout;
+        let mut observed = (BootState::NotYet, Instant::now());
         let mut left = false;
-        while Instant::now() < until {
+        while Instant::now() < deadline {
             let view: Option<OsView> =
                 if self.is_healthy().await { self.fetch("os").await } else { None };
             left |= view.is_none();
             let slots = view.and_then(|view| view.slots);
-            let look =
+            let state =
                 boot_state(slots.as_ref(), &self.slots.slot, spare, &self.file.version, left);
-            if look != seen.0 {
-                seen = (look, Instant::now());
+            if state != observed.0 {
+                observed = (state, Instant::now());
             }
-            let enough = match look {
+            let required = match state {
                 BootState::NotYet => None,
                 BootState::New => Some(HEALTHY_FOR),
                 // Wait longer, because a node that is still shutting down may lose its leader and
                 // then reconnect briefly.
                 BootState::FellBack => Some(DISCONNECT_TIMEOUT),
             };
-            if enough.is_some_and(|enough| seen.1.elapsed() >= enough) {
-                return Ok(look);
+            if required.is_some_and(|required| observed.1.elapsed() >= required) {
+                return Ok(state);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -426,8 +428,8 @@ impl NodeUpdate<'_> {
     async fn is_healthy(&self) -> bool {
         if self.master_only {
             let masters: Option<Vec<MasterView>> = get(self.client, "/v1/bramble/masters").await;
-            let own = masters.into_iter().flatten().find(|master| master.id == self.id);
-            return own.is_some_and(|master| is_reachable(&master));
+            let master = masters.into_iter().flatten().find(|master| master.id == self.id);
+            return master.is_some_and(|master| is_reachable(&master));
         }
         let agent: Option<AgentView> = self.fetch("").await;
         agent.is_some_and(|agent| agent.connected && agent.reachable)
@@ -470,7 +472,7 @@ mod tests {
             version: version.into(),
             ..OsSlots::default()
         };
-        for (seen, left, expected) in [
+        for (observed, left, expected) in [
             (None, true, BootState::NotYet),
             (Some(slots("a", "1")), false, BootState::NotYet),
             (Some(slots("a", "1")), true, BootState::FellBack),
@@ -478,7 +480,11 @@ mod tests {
             (Some(slots("b", "2")), false, BootState::New),
             (Some(slots("b", "1")), true, BootState::NotYet),
         ] {
-            assert_eq!(boot_state(seen.as_ref(), "a", "b", "2", left), expected, "{seen:?}");
+            assert_eq!(
+                boot_state(observed.as_ref(), "a", "b", "2", left),
+                expected,
+                "{observed:?}"
+            );
         }
     }
 }

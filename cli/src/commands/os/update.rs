@@ -50,19 +50,19 @@ struct Report {
     skipped: BTreeMap<String, String>,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
-    let (mut files, mut held) = (Vec::new(), Vec::new());
+pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
+    let (mut files, mut locks) = (Vec::new(), Vec::new());
     for path in &args.files {
         files.push(UpdateFile::open(path).await?);
         // The lock is held until the process exits.
-        held.push(lock_file(path)?);
+        locks.push(lock_file(path)?);
     }
     let status: Status = read(client, "/v1/bramble/status").await?;
     let views: Vec<OsView> = read(client, "/v1/bramble/os").await?;
-    let own = local_node_id(common).await;
-    let own = own.as_deref();
+    let local_id = local_node_id(global).await;
+    let local_id = local_id.as_deref();
     let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
-    let order = ordered(views, leader.map(|(host, _)| host), own);
+    let order = ordered(views, leader.map(|(host, _)| host), local_id);
     if let Some(missing) =
         args.nodes.iter().find(|name| !order.iter().any(|v| matches_name(v, name)))
     {
@@ -76,28 +76,28 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Resu
     let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     for before in order.into_iter().filter(chosen) {
         let Some(view) = or_interrupted(current_view(client, &before), &mut signals).await? else {
-            report.skip(common, before.host, "no longer a cluster member".into());
+            report.skip(global, before.host, "no longer a cluster member".into());
             continue;
         };
         let host = before.host;
         let file = match plan(&view, &files) {
             Plan::Update(file) => file,
             Plan::Done(version) => {
-                report.print_skipped(common, &host, &format!("already running {version}"));
+                report.print_skipped(global, &host, &format!("already running {version}"));
                 report.current.push(host);
                 continue;
             }
-            Plan::Skip(why) => {
-                report.skip(common, host, why);
+            Plan::Skip(reason) => {
+                report.skip(global, host, reason);
                 continue;
             }
         };
-        let ends = || format!("update stopped at {host}; the remaining nodes are unchanged");
-        let free = guard::check(client, &view.agent_id);
-        or_interrupted(free, &mut signals).await.with_context(ends)?;
+        let stopped = || format!("update stopped at {host}; the remaining nodes are unchanged");
+        let check = guard::check(client, &view.agent_id);
+        or_interrupted(check, &mut signals).await.with_context(stopped)?;
         let node = NodeUpdate {
             client,
-            is_local: own == Some(view.agent_id.as_str()),
+            is_local: local_id == Some(view.agent_id.as_str()),
             id: view.agent_id,
             master_only: view.master_only,
             host: host.clone(),
@@ -105,13 +105,13 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Resu
             file,
             drain: Duration::from_secs(args.drain_timeout),
             rejoin_timeout: Duration::from_secs(args.timeout),
-            quiet: common.json,
+            quiet: global.json,
             stage: Stage::default(),
         };
-        update_interruptibly(&node, &mut signals).await.with_context(ends)?;
+        update_interruptibly(&node, &mut signals).await.with_context(stopped)?;
         report.updated.push(host);
     }
-    if common.json {
+    if global.json {
         print_json(&json!({ "updated": report.updated, "left": report.skipped }))?;
     }
     // Fail if a named node was skipped or no node runs the new image.
@@ -121,15 +121,15 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Resu
 }
 
 impl Report {
-    fn print_skipped(&self, common: &GlobalArgs, host: &str, why: &str) {
-        if !common.json {
-            print_best_effort(&format!("{host}: skipped: {why}\n"));
+    fn print_skipped(&self, global: &GlobalArgs, host: &str, reason: &str) {
+        if !global.json {
+            print_best_effort(&format!("{host}: skipped: {reason}\n"));
         }
     }
 
-    fn skip(&mut self, common: &GlobalArgs, host: String, why: String) {
-        self.print_skipped(common, &host, &why);
-        self.skipped.insert(host, why);
+    fn skip(&mut self, global: &GlobalArgs, host: String, reason: String) {
+        self.print_skipped(global, &host, &reason);
+        self.skipped.insert(host, reason);
     }
 }
 
@@ -137,16 +137,16 @@ impl Report {
 /// reported its slots before, waits until it does so again: a new leader may not know its agents
 /// yet.
 async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
-    let until = Instant::now() + RETRY_TIMEOUT;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
         let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
         let left = view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
         match left {
             None => return Ok(view),
-            Some(view) if Instant::now() >= until => {
-                let why = view.message.as_deref().unwrap_or("no response");
-                bail!("update stopped at {}, which became unreachable: {why}", view.host);
+            Some(view) if Instant::now() >= deadline => {
+                let reason = view.message.as_deref().unwrap_or("no response");
+                bail!("update stopped at {}, which became unreachable: {reason}", view.host);
             }
             Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -154,11 +154,11 @@ async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>
 }
 
 async fn or_interrupted<T>(
-    asked: impl Future<Output = Result<T>>,
+    request: impl Future<Output = Result<T>>,
     signals: &mut ShutdownSignals,
 ) -> Result<T> {
     tokio::select! {
-        answer = asked => answer,
+        response = request => response,
         () = signals.received() => bail!("interrupted"),
     }
 }
@@ -167,24 +167,24 @@ async fn or_interrupted<T>(
 async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSignals) -> Result<()> {
     let update = node.update();
     tokio::pin!(update);
-    let mut ends = false;
+    let mut interrupted = false;
     loop {
         tokio::select! {
             done = &mut update => {
                 done?;
-                if ends { bail!("interrupted") } else { return Ok(()) }
+                if interrupted { bail!("interrupted") } else { return Ok(()) }
             }
             () = signals.received() => {}
         }
         if !node.restarts() {
-            let opened = or_interrupted(node.undrain(), signals).await;
-            opened.with_context(|| format!("interrupted{}", node.stays_drained()))?;
+            let result = or_interrupted(node.undrain(), signals).await;
+            result.with_context(|| format!("interrupted{}", node.stays_drained()))?;
             bail!("interrupted; {} keeps its old image", node.host);
         }
-        if ends {
+        if interrupted {
             bail!("interrupted while waiting for {}; {}", node.host, node.unattended_outcome());
         }
-        ends = true;
+        interrupted = true;
         let host = &node.host;
         let text = format!("waiting for {host}; press Ctrl-C again to stop waiting");
         note!("{text}");
@@ -192,10 +192,10 @@ async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSigna
 }
 
 /// Returns the ID of the node on this host, if any. Rebooting that node terminates this process.
-async fn local_node_id(common: &GlobalArgs) -> Option<String> {
-    let own: LocalNode =
-        with_timeout(read(&common.local_client()?, "/v1/bramble/node")).await.ok()?;
-    Some(own.id)
+async fn local_node_id(global: &GlobalArgs) -> Option<String> {
+    let local_id: LocalNode =
+        with_timeout(read(&global.local_client()?, "/v1/bramble/node")).await.ok()?;
+    Some(local_id.id)
 }
 
 fn matches_name(view: &OsView, name: &str) -> bool {
@@ -204,10 +204,10 @@ fn matches_name(view: &OsView, name: &str) -> bool {
 
 /// Sorts nodes into update order. The leader comes after the other nodes, because its reboot causes
 /// an election. The local node comes last, because its reboot terminates this process.
-fn ordered(mut views: Vec<OsView>, leader: Option<&str>, own: Option<&str>) -> Vec<OsView> {
+fn ordered(mut views: Vec<OsView>, leader: Option<&str>, local_id: Option<&str>) -> Vec<OsView> {
     views.sort_by_key(|view| {
         let host = Some(view.host.as_str());
-        (Some(view.agent_id.as_str()) == own, host == leader, view.host.clone())
+        (Some(view.agent_id.as_str()) == local_id, host == leader, view.host.clone())
     });
     views
 }
@@ -248,8 +248,8 @@ mod tests {
     #[test]
     fn local_node_is_updated_last() {
         let views = ["a", "b", "c"].map(|host| view(host, "pi", "1")).to_vec();
-        let hosts = |leader, own| -> Vec<String> {
-            ordered(views.clone(), leader, own).into_iter().map(|view| view.host).collect()
+        let hosts = |leader, local_id| -> Vec<String> {
+            ordered(views.clone(), leader, local_id).into_iter().map(|view| view.host).collect()
         };
         assert_eq!(hosts(None, None), ["a", "b", "c"]);
         assert_eq!(hosts(Some("a"), None), ["b", "c", "a"]);
@@ -268,17 +268,17 @@ mod tests {
         let files = [file("x86"), file("pi")];
         assert_eq!(plan(&view("a", "pi", "1"), &files), Plan::Update(&files[1]));
         assert_eq!(plan(&view("a", "pi", "2"), &files), Plan::Done("2".into()));
-        let mut trial = view("a", "pi", "1");
-        if let Some(slots) = &mut trial.slots {
+        let mut unconfirmed = view("a", "pi", "1");
+        if let Some(slots) = &mut unconfirmed.slots {
             slots.trial_seconds_left = Some(1);
         }
-        let away = OsView { message: Some("not connected".into()), ..OsView::default() };
-        for (view, why) in [
+        let unreachable = OsView { message: Some("not connected".into()), ..OsView::default() };
+        for (view, reason) in [
             (view("a", "arm64-uefi", "1"), "no update file for board arm64-uefi"),
-            (trial, "its image is unconfirmed; wait until it is confirmed or reverted"),
-            (away, "not connected"),
+            (unconfirmed, "its image is unconfirmed; wait until it is confirmed or reverted"),
+            (unreachable, "not connected"),
         ] {
-            assert_eq!(plan(&view, &files), Plan::Skip(why.into()));
+            assert_eq!(plan(&view, &files), Plan::Skip(reason.into()));
         }
     }
 }

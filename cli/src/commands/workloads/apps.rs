@@ -82,10 +82,10 @@ fn parse_scale(text: &str) -> Result<Scale, String> {
     Ok(Scale { app: app.into(), instances })
 }
 
-pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
-    let answer = client.get("/v2/apps").await?;
-    if common.json {
-        print_json(&answer)?;
+pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let response = client.get("/v2/apps").await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let mut table = Table::new(&[
@@ -99,7 +99,7 @@ pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
         "NAME",
         "SERVICE PORTS",
     ]);
-    for app in items(&answer, "apps") {
+    for app in items(&response, "apps") {
         let checks = !items(app, "healthChecks").is_empty();
         let healthy = if checks { number(app, "tasksHealthy").to_string() } else { "-".into() };
         let deploying = if items(app, "deployments").is_empty() { "" } else { "yes" };
@@ -131,12 +131,12 @@ fn service_ports(app: &Value) -> String {
     mapped.chain(defined).map(Value::to_string).collect::<Vec<_>>().join(",")
 }
 
-pub async fn scale(client: &Client, common: &GlobalArgs, args: ScaleArgs) -> Result<u8> {
+pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Result<u8> {
     let body = json!({ "instances": args.app.instances }).to_string();
     let app = match client.get(&app_path(&args.app.app)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
             let pod = (args.app.app.as_str(), args.app.instances);
-            let scaled = pods::scale(client, common, pod, args.force, &args.wait).await?;
+            let scaled = pods::scale(client, global, pod, args.force, &args.wait).await?;
             return scaled.ok_or(error.into());
         }
         app => app?,
@@ -145,16 +145,16 @@ pub async fn scale(client: &Client, common: &GlobalArgs, args: ScaleArgs) -> Res
         bail!("{} is not an app", args.app.app);
     }
     let path = with_force(app_path(&args.app.app), args.force);
-    let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    deploy::report(client, common, &answer, &[&args.app.app], &args.wait).await
+    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
+    deploy::report(client, global, &response, &[&args.app.app], &args.wait).await
 }
 
-pub async fn stop(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    scale(client, common, args.scaled_to(0)).await
+pub async fn stop(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
+    scale(client, global, args.scaled_to(0)).await
 }
 
 /// Scales an app or pod back to its most recent nonzero instance count, or to 1 if it has none.
-pub async fn start(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
+pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
     let mut path = format!("{}/versions", app_path(&args.app));
     let (mut versions, count) = match client.get(&path).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
@@ -168,19 +168,19 @@ pub async fn start(client: &Client, common: &GlobalArgs, args: AppArgs) -> Resul
     for version in versions.iter().rev() {
         let definition = client.get(&format!("{path}/{version}")).await?;
         if let Some(instances @ 1..) = definition.pointer(count).and_then(Value::as_u64) {
-            return scale(client, common, args.scaled_to(u32::try_from(instances)?)).await;
+            return scale(client, global, args.scaled_to(u32::try_from(instances)?)).await;
         }
     }
-    scale(client, common, args.scaled_to(1)).await
+    scale(client, global, args.scaled_to(1)).await
 }
 
-pub async fn restart(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
+pub async fn restart(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
     let path = with_force(format!("{}/restart", app_path(&args.app)), args.force);
-    let answer = client.call(Method::POST, &path, None).await?;
-    deploy::report(client, common, &answer, &[&args.app], &args.wait).await
+    let response = client.call(Method::POST, &path, None).await?;
+    deploy::report(client, global, &response, &[&args.app], &args.wait).await
 }
 
-pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
     // Force by default, as in Marathon, because users often remove an app whose deployment is
     // stuck.
@@ -193,7 +193,7 @@ pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> R
     let code = match client.call(Method::DELETE, &format!("{path}{query}"), None).await {
         Err(error) if group => return Err(error.into()),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            let removed = pods::remove(client, common, &app, &query, &wait).await?;
+            let removed = pods::remove(client, global, &app, &query, &wait).await?;
             match removed {
                 Some(code) => code,
                 None if client.get(&group_path).await.is_ok() => {
@@ -205,9 +205,9 @@ pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> R
                 None => return Err(error.into()),
             }
         }
-        answer => deploy::report(client, common, &answer?, &[], &wait).await?,
+        response => deploy::report(client, global, &response?, &[], &wait).await?,
     };
-    if !common.json && !volumes && !group {
+    if !global.json && !volumes && !group {
         match volumes::retention_notice(client, &app).await {
             Ok(left) => print(&left)?,
             // A user who may remove the app may lack permission to list volumes.

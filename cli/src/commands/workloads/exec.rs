@@ -51,33 +51,34 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
         path.push_str(&format!("&arg={}", encode(argument)));
     }
     let headers = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
-    let answer = client.open(Method::POST, &path, &headers, full_body(&[])).await?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(response_error(answer).await.into());
+    let response = client.open(Method::POST, &path, &headers, full_body(&[])).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(response_error(response).await.into());
     }
-    let upgraded = hyper::upgrade::on(answer).await.context("failed to upgrade the connection")?;
-    let (mut down, up) = tokio::io::split(TokioIo::new(upgraded));
+    let upgraded =
+        hyper::upgrade::on(response).await.context("failed to upgrade the connection")?;
+    let (mut reader, writer) = tokio::io::split(TokioIo::new(upgraded));
     let raw = if args.tty { terminal::RawTerminal::enter()? } else { None };
-    let input = tokio::spawn(send_input(up, args.tty));
-    let ended = receive(&mut down).await;
+    let input = tokio::spawn(send_input(writer, args.tty));
+    let result = receive(&mut reader).await;
     input.abort();
     drop(raw);
-    ended
+    result
 }
 
 const CLOSED: &str =
     "the connection closed before the command exited: the node stopped, or your access was revoked";
 
 /// Prints the command's output until it exits, and returns its exit code.
-async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
+async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
     loop {
-        let said = frame::read_frame::<ExecOutput>(down).await;
-        if let Err(frame::FrameError::Read(error)) = &said
+        let output = frame::read_frame::<ExecOutput>(reader).await;
+        if let Err(frame::FrameError::Read(error)) = &output
             && error.kind() == std::io::ErrorKind::UnexpectedEof
         {
             bail!(CLOSED);
         }
-        match said.context("connection lost")? {
+        match output.context("connection lost")? {
             Some(ExecOutput::Stdout(bytes)) => {
                 if !write(&bytes)? {
                     return Ok(EXIT_BROKEN_PIPE);
@@ -93,7 +94,7 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
 }
 
 /// Forwards standard input and terminal size changes to the command.
-async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
+async fn send_input(mut writer: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
     let mut stdin = tokio::io::stdin();
     let mut resized =
         signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
@@ -104,11 +105,11 @@ async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
             read = stdin.read(&mut buffer), if open => match read.context("failed to read standard input")? {
                 0 => {
                     open = false;
-                    frame::write_frame(&mut up, &ExecInput::StdinClosed).await?;
+                    frame::write_frame(&mut writer, &ExecInput::StdinClosed).await?;
                 }
                 count => {
                     let bytes = buffer[..count].to_vec();
-                    frame::write_frame(&mut up, &ExecInput::Stdin(bytes)).await?;
+                    frame::write_frame(&mut writer, &ExecInput::Stdin(bytes)).await?;
                 }
             },
             _ = resized.recv() => {
@@ -116,7 +117,7 @@ async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
                     continue;
                 }
                 let (rows, columns) = terminal::size();
-                frame::write_frame(&mut up, &ExecInput::Resize { rows, columns }).await?;
+                frame::write_frame(&mut writer, &ExecInput::Resize { rows, columns }).await?;
             }
         }
     }

@@ -15,22 +15,27 @@ pub struct HistoryArgs {
     app: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
     let path = format!("/v1/bramble/history/{}", encode(args.app.trim_start_matches('/')));
-    let answer = client.get(&path).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.get(&path).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
     let history: AppHistory =
-        serde_json::from_value(answer).context("failed to parse the response")?;
+        serde_json::from_value(response).context("failed to parse the response")?;
     let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
     for change in history.changes {
-        let what = match change.differs.is_empty() {
+        let description = match change.differs.is_empty() {
             true => change.what,
             false => format!("{}: {}", change.what, change.differs.join(", ")),
         };
-        table.row(vec![change.at, change.user.unwrap_or_else(|| "-".into()), change.from, what]);
+        table.row(vec![
+            change.at,
+            change.user.unwrap_or_else(|| "-".into()),
+            change.from,
+            description,
+        ]);
     }
     print(&table.render())?;
     Ok(0)

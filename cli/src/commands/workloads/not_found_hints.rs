@@ -64,8 +64,8 @@ mod tests {
     fn a_group_names_its_apps() {
         let group = json!({"id": "/shop", "apps": [{"id": "/shop/web"}],
             "groups": [{"apps": [{"id": "/shop/db/main"}]}]});
-        let said = group_hint("shop", &group);
-        assert_eq!(said, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
+        let hint = group_hint("shop", &group);
+        assert_eq!(hint, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
         assert_eq!(group_hint("shop", &json!({"apps": []})), "shop is a group without apps");
     }
 }

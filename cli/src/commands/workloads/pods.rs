@@ -21,9 +21,9 @@ fn pod_path(id: &str) -> String {
 }
 
 /// Runs `bramble pods`.
-pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
+pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let statuses = client.get("/v2/pods/::status").await?;
-    if common.json {
+    if global.json {
         print_json(&statuses)?;
         return Ok(0);
     }
@@ -109,19 +109,19 @@ fn container(pod: &Value, instance: &Value, container: &Value) -> Container {
 /// instance count.
 pub async fn deploy(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     (id, body): (&str, &Value),
     force: bool,
     wait: &WaitArgs,
 ) -> Result<u8> {
     let created = client.exchange(Method::POST, "/v2/pods", body.to_string().as_bytes()).await;
-    let answer = match created {
+    let response = match created {
         // If the ID belongs to an app, the PUT below fails with the same message.
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             let mut body = body.clone();
             if body.get("scaling").is_none_or(Value::is_null)
-                && let Ok(now) = client.get(&pod_path(id)).await
-                && let Some(scaling) = now.get("scaling")
+                && let Ok(current) = client.get(&pod_path(id)).await
+                && let Some(scaling) = current.get("scaling")
             {
                 body["scaling"] = scaling.clone();
             }
@@ -130,13 +130,13 @@ pub async fn deploy(
         }
         other => other?,
     };
-    report(client, common, answer, Some(id), wait).await
+    report(client, global, response, Some(id), wait).await
 }
 
 /// Removes a pod. Returns `None` if the pod does not exist.
 pub async fn remove(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     id: &str,
     query: &str,
     wait: &WaitArgs,
@@ -144,14 +144,14 @@ pub async fn remove(
     let path = format!("{}{query}", pod_path(id));
     match client.exchange(Method::DELETE, &path, &[]).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
-        answer => report(client, common, answer?, None, wait).await.map(Some),
+        response => report(client, global, response?, None, wait).await.map(Some),
     }
 }
 
 /// Sets a pod's instance count. Returns `None` if the pod does not exist.
 pub async fn scale(
     client: &Client,
-    common: &GlobalArgs,
+    global: &GlobalArgs,
     (id, instances): (&str, u32),
     force: bool,
     wait: &WaitArgs,
@@ -162,16 +162,16 @@ pub async fn scale(
     };
     pod["scaling"] = json!({ "kind": "fixed", "instances": instances });
     let path = format!("{}?force={force}", pod_path(id));
-    let answer = client.exchange(Method::PUT, &path, pod.to_string().as_bytes()).await?;
-    report(client, common, answer, Some(id), wait).await.map(Some)
+    let response = client.exchange(Method::PUT, &path, pod.to_string().as_bytes()).await?;
+    report(client, global, response, Some(id), wait).await.map(Some)
 }
 
 /// Prints the deployment that was started, or waits for it if `--wait` is set. `pod` names the pod
 /// that must be running afterwards, if any.
 async fn report(
     client: &Client,
-    common: &GlobalArgs,
-    (head, answer): (HeaderMap, Value),
+    global: &GlobalArgs,
+    (head, response): (HeaderMap, Value),
     pod: Option<&str>,
     wait: &WaitArgs,
 ) -> Result<u8> {
@@ -179,8 +179,8 @@ async fn report(
     if wait.wait {
         wait_for_deployment(client, id, pod, wait.timeout).await?;
     }
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
     } else if wait.wait {
         print("done\n")?;
     } else {
@@ -197,12 +197,12 @@ async fn wait_for_deployment(
     timeout_s: u64,
 ) -> Result<()> {
     let started = Instant::now();
-    let mut no_room_since: Option<Instant> = None;
-    let mut over_since: Option<Instant> = None;
+    let mut unschedulable_since: Option<Instant> = None;
+    let mut finished_since: Option<Instant> = None;
     loop {
         let all = client.get("/v2/deployments").await?;
-        let over = !all.as_array().into_iter().flatten().any(|d| text(d, "id") == deployment);
-        over_since = over_since.or(over.then(Instant::now));
+        let finished = !all.as_array().into_iter().flatten().any(|d| text(d, "id") == deployment);
+        finished_since = finished_since.or(finished.then(Instant::now));
         let status = match pod {
             Some(id) => fetch_status(client, id).await?,
             None => None,
@@ -212,21 +212,21 @@ async fn wait_for_deployment(
         {
             bail!("{id}: {}", text(status, "message"));
         }
-        let young = status.as_ref().is_some_and(is_unchecked);
-        if over_since.is_some_and(|at| !young || at.elapsed().as_millis() >= SETTLE_MS) {
+        let settling = status.as_ref().is_some_and(is_unchecked);
+        if finished_since.is_some_and(|at| !settling || at.elapsed().as_millis() >= SETTLE_MS) {
             return Ok(());
         }
-        let refused = match pod {
-            Some(id) if !over => deploy::scheduling_failures(client, &[id]).await?,
+        let failures = match pod {
+            Some(id) if !finished => deploy::scheduling_failures(client, &[id]).await?,
             _ => Vec::new(),
         };
-        no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
-        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
-            bail!("{}", refused.join("; "));
+        unschedulable_since = failures.first().and(unschedulable_since.or(Some(Instant::now())));
+        if unschedulable_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
+            bail!("{}", failures.join("; "));
         }
-        if !over && started.elapsed().as_secs() >= timeout_s {
-            let standing = status.as_ref().map_or("", |status| text(status, "status"));
-            let message = format!("still deploying {}", standing.to_lowercase());
+        if !finished && started.elapsed().as_secs() >= timeout_s {
+            let state = status.as_ref().map_or("", |status| text(status, "status"));
+            let message = format!("still deploying {}", state.to_lowercase());
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
@@ -277,9 +277,9 @@ mod tests {
     #[test]
     fn pods_are_listed() {
         let text = table(&json!([status()])).render();
-        let words: Vec<&str> =
+        let cells: Vec<&str> =
             text.lines().nth(1).unwrap_or_default().split_whitespace().take(5).collect();
-        assert_eq!(words, ["/pair", "degraded", "2", "1", "a,b"]);
+        assert_eq!(cells, ["/pair", "degraded", "2", "1", "a,b"]);
         assert!(text.contains("container b: it failed"));
         assert!(!is_unchecked(&status()));
     }

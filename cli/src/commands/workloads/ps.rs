@@ -23,25 +23,25 @@ pub struct PsArgs {
     all: bool,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: PsArgs) -> Result<u8> {
-    let (headers, answer) = client.exchange(Method::GET, "/v2/tasks", b"").await?;
+pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
+    let (headers, response) = client.exchange(Method::GET, "/v2/tasks", b"").await?;
     let stale = stale::reason(&headers);
     if let Some(reason) = &stale {
         stale::warn(reason);
     }
-    let ended = if args.all { ended(client).await? } else { Vec::new() };
-    if common.json {
-        let mut answer = answer;
+    let exited = if args.all { exited(client).await? } else { Vec::new() };
+    if global.json {
+        let mut response = response;
         if args.all {
-            answer["ended"] = serde_json::to_value(&ended)?;
+            response["ended"] = serde_json::to_value(&exited)?;
         }
-        print_json(&answer)?;
+        print_json(&response)?;
         return Ok(0);
     }
     let names = names(client).await;
     let mut table =
         Table::new(&["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"]);
-    for task in items(&answer, "tasks") {
+    for task in items(&response, "tasks") {
         let ports: Vec<String> = items(task, "ports").iter().map(Value::to_string).collect();
         table.row(vec![
             text(task, "id").into(),
@@ -72,29 +72,29 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: PsArgs) -> Result<u
     }
     table.sorted().print()?;
     if args.all {
-        print(&format!("\n{}", exited_table(&ended).render()))?;
+        print(&format!("\n{}", exited_table(&exited).render()))?;
     }
     Ok(0)
 }
 
-async fn ended(client: &Client) -> Result<Vec<TaskExitView>> {
-    let answer = client.get("/v1/bramble/ended").await?;
-    serde_json::from_value(answer).context("failed to parse the list of exited tasks")
+async fn exited(client: &Client) -> Result<Vec<TaskExitView>> {
+    let response = client.get("/v1/bramble/ended").await?;
+    serde_json::from_value(response).context("failed to parse the list of exited tasks")
 }
 
-fn exited_table(ended: &[TaskExitView]) -> Table {
+fn exited_table(exited: &[TaskExitView]) -> Table {
     let mut table =
         Table::new(&["EXITED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
-    for end in ended.iter().rev() {
+    for exit in exited.iter().rev() {
         table.row(vec![
-            end.task_id.clone(),
-            end.app.clone(),
-            end.state.trim_start_matches("TASK_").to_lowercase(),
-            end.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
-            (end.restarts + runs_before(&end.task_id)).to_string(),
-            end.host.clone(),
-            age(end.seconds_ago),
-            end.message.lines().next().unwrap_or_default().into(),
+            exit.task_id.clone(),
+            exit.app.clone(),
+            exit.state.trim_start_matches("TASK_").to_lowercase(),
+            exit.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
+            (exit.restarts + runs_before(&exit.task_id)).to_string(),
+            exit.host.clone(),
+            age(exit.seconds_ago),
+            exit.message.lines().next().unwrap_or_default().into(),
         ]);
     }
     table
@@ -109,8 +109,8 @@ fn runs_before(task_id: &str) -> u32 {
 
 /// Maps agent IDs to node names. The map is empty if no master responds.
 async fn names(client: &Client) -> BTreeMap<String, String> {
-    let Ok(answer) = client.get("/v1/bramble/agents").await else { return BTreeMap::new() };
-    let agents: Vec<AgentView> = serde_json::from_value(answer).unwrap_or_default();
+    let Ok(response) = client.get("/v1/bramble/agents").await else { return BTreeMap::new() };
+    let agents: Vec<AgentView> = serde_json::from_value(response).unwrap_or_default();
     agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
 }
 

@@ -15,8 +15,8 @@ pub fn reason(headers: &HeaderMap) -> Option<String> {
     headers.get(STALE_HEADER)?;
     let warning = headers.get(WARNING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     // The header has the RFC 7234 format: `110 - "text"`.
-    let words = warning.split('"').nth(1).unwrap_or("this node cannot reach a master");
-    Some(format!("{words}; this may be out of date"))
+    let message = warning.split('"').nth(1).unwrap_or("this node cannot reach a master");
+    Some(format!("{message}; this may be out of date"))
 }
 
 /// Prints the reason to standard error, so that it does not affect scripts that parse the output.
@@ -36,10 +36,10 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
     };
     match client.exchange(Method::GET, "/v2/tasks", b"").await {
         Ok((headers, _)) if reason(&headers).is_some() => {
-            let ways_out = AlertView::no_quorum(&message).remedy;
+            let remedy = AlertView::no_quorum(&message).remedy;
             let message = format!(
                 "{message}; `bramble ps` shows this node's local tasks\nIf the cluster has \
-                 no quorum, {ways_out}"
+                 no quorum, {remedy}"
             );
             ClientError::Refused { status, message }.into()
         }
@@ -59,10 +59,13 @@ mod tests {
         headers.insert(WARNING, HeaderValue::from_static(warning));
         assert_eq!(reason(&headers), None, "the cluster's, whatever else it says");
         headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
-        let said = reason(&headers).expect("stale");
-        assert!(said.starts_with("no master answers: these are the tasks of this node"), "{said}");
-        assert!(said.ends_with("out of date"), "{said}");
+        let message = reason(&headers).expect("stale");
+        assert!(
+            message.starts_with("no master answers: these are the tasks of this node"),
+            "{message}"
+        );
+        assert!(message.ends_with("out of date"), "{message}");
         headers.remove(WARNING);
-        assert!(reason(&headers).is_some_and(|said| said.contains("cannot reach a master")));
+        assert!(reason(&headers).is_some_and(|message| message.contains("cannot reach a master")));
     }
 }

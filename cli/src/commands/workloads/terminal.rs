@@ -7,7 +7,7 @@ use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 
 /// Restores the terminal when dropped.
 pub struct RawTerminal {
-    before: Termios,
+    original: Termios,
 }
 
 impl RawTerminal {
@@ -16,67 +16,67 @@ impl RawTerminal {
         if !stdin().is_terminal() {
             return Ok(None);
         }
-        let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
-        let mut raw = before.clone();
+        let original = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
+        let mut raw = original.clone();
         termios::cfmakeraw(&mut raw);
         termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw)
             .context("failed to set the terminal to raw mode")?;
-        Ok(Some(Self { before }))
+        Ok(Some(Self { original }))
     }
 }
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
         // Fails only if the terminal is gone.
-        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.before);
+        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.original);
     }
 }
 
 /// Turns off the terminal's echo until dropped.
 pub struct EchoGuard {
-    before: Termios,
+    original: Termios,
 }
 
 impl EchoGuard {
     /// Disables echo on standard input.
     pub fn begin() -> Result<Self> {
-        let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
-        let mut silent = before.clone();
+        let original = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
+        let mut silent = original.clone();
         silent.local_flags.remove(LocalFlags::ECHO);
         termios::tcsetattr(stdin(), SetArg::TCSAFLUSH, &silent)
             .context("failed to disable terminal echo")?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for EchoGuard {
     fn drop(&mut self) {
         // Fails only if the terminal is gone.
-        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.before);
+        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.original);
     }
 }
 
 /// Prompts for a line with echo disabled. Ctrl-C cancels the prompt and restores the terminal.
-pub async fn prompt_hidden(question: &str) -> Result<String> {
+pub async fn prompt_hidden(prompt: &str) -> Result<String> {
     let _silent = EchoGuard::begin()?;
-    let mut prompt = stderr();
-    write!(prompt, "{question}")
-        .and_then(|()| prompt.flush())
+    let mut output = stderr();
+    write!(output, "{prompt}")
+        .and_then(|()| output.flush())
         .context("failed to write the prompt")?;
-    let typed = tokio::task::spawn_blocking(|| {
+    let input = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)
     });
-    let typed = tokio::select! {
-        typed = typed => Some(typed),
+    let input = tokio::select! {
+        input = input => Some(input),
         _ = tokio::signal::ctrl_c() => None,
     };
     // Print a newline, because the user's Enter key was not echoed.
-    writeln!(prompt).context("failed to write the prompt")?;
-    let Some(typed) = typed else { bail!("canceled; nothing was changed") };
-    let mut line = typed.context("failed to read input")?.context("failed to read input")?;
-    let kept = line.trim_end_matches(['\r', '\n']).len();
-    line.truncate(kept);
+    writeln!(output).context("failed to write the prompt")?;
+    let Some(input) = input else { bail!("canceled; nothing was changed") };
+    let mut line = input.context("failed to read input")?.context("failed to read input")?;
+    let length = line.trim_end_matches(['\r', '\n']).len();
+    line.truncate(length);
     Ok(line)
 }
 

@@ -16,21 +16,22 @@ pub struct VersionsArgs {
     pub(crate) app: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: VersionsArgs) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Result<u8> {
     let path = format!("{}/versions", app_path(&args.app));
-    let answer = client.get(&path).await?;
-    if common.json {
-        print_json(&answer)?;
+    let response = client.get(&path).await?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let back = why::fetch(client, &args.app).await?;
-    let back = back.get("wayBack").map(|back| text(back, "version")).unwrap_or_default();
+    let target = why::fetch(client, &args.app).await?;
+    let target = target.get("wayBack").map(|target| text(target, "version")).unwrap_or_default();
     let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
-    for (at, version) in list(&answer, "versions").iter().filter_map(Value::as_str).enumerate() {
+    for (index, version) in list(&response, "versions").iter().filter_map(Value::as_str).enumerate()
+    {
         let app = client.get(&format!("{path}/{version}")).await?;
-        let note = match at {
+        let note = match index {
             0 => "current",
-            _ if version == back => "rollback target",
+            _ if version == target => "rollback target",
             _ => "",
         };
         let instances = number(&app, "instances").to_string();
@@ -59,13 +60,13 @@ mod tests {
     #[test]
     fn version_shows_its_image_or_command() {
         let long = "x".repeat(60);
-        for (app, told) in [
+        for (app, expected) in [
             (json!({"cmd": "a", "container": {"docker": {"image": "web:2"}}}), "web:2"),
             (json!({"cmd": "sleep 1\nsleep 2"}), "sleep 1"),
             (json!({"args": ["a"]}), ""),
             (json!({ "cmd": long }), &format!("{}...", &long[..50])),
         ] {
-            assert_eq!(image_or_command(&app), told);
+            assert_eq!(image_or_command(&app), expected);
         }
     }
 }

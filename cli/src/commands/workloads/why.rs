@@ -20,24 +20,25 @@ pub struct WhyArgs {
     pub(crate) app: String,
 }
 
-pub async fn run(client: &Client, common: &GlobalArgs, args: WhyArgs) -> Result<u8> {
-    let answer = match fetch(client, &args.app).await {
-        Err(error) => match jobs::explain(client, common, &args.app).await? {
+pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<u8> {
+    let response = match fetch(client, &args.app).await {
+        Err(error) => match jobs::explain(client, global, &args.app).await? {
             true => return Ok(0),
             false => return Err(error),
         },
-        answer => answer?,
+        response => response?,
     };
-    if common.json {
-        print_json(&answer)?;
+    if global.json {
+        print_json(&response)?;
         return Ok(0);
     }
-    let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
+    let why: Why = serde_json::from_value(response).context("failed to parse the response")?;
     let mut text = render(&why);
     if !why.deployments.is_empty() {
         let all = rollouts::in_progress(client).await?;
-        let own = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
-        own.flat_map(rollouts::promotion_prompts)
+        let affecting = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
+        affecting
+            .flat_map(rollouts::promotion_prompts)
             .for_each(|line| text.push_str(&format!("{line}\n")));
     }
     print(&text)?;
@@ -63,10 +64,10 @@ fn render(why: &Why) -> String {
     if has_no_problems(why) {
         lines.push("no problems found".into());
     }
-    if let Some(back) = &why.taken_back {
+    if let Some(rollback) = &why.taken_back {
         lines.push(format!(
             "version {} was rolled back at {}: {}",
-            back.version, back.at, back.reason
+            rollback.version, rollback.at, rollback.reason
         ));
     }
     lines.extend(why.scaled.clone());
@@ -94,7 +95,7 @@ fn render(why: &Why) -> String {
 
 fn has_no_problems(why: &Why) -> bool {
     let ready = why.running.saturating_sub(why.not_ready);
-    let calm = why.ends.iter().all(|end| end.seconds_ago >= RECENT_EXIT_S);
+    let no_recent_exits = why.ends.iter().all(|exit| exit.seconds_ago >= RECENT_EXIT_S);
     let settled = why.deployments.is_empty() && why.taken_back.is_none();
     why.lost_ports.is_empty()
         && why.unreached.is_empty()
@@ -102,18 +103,18 @@ fn has_no_problems(why: &Why) -> bool {
         && why.waiting == 0
         && why.staging == 0
         && ready >= why.instances
-        && calm
+        && no_recent_exits
         && settled
 }
 
 /// Explains why clients cannot reach the app on a service port.
-fn port_conflict_lines(lost: &PortConflictView) -> Vec<String> {
-    let port = lost.port;
-    let app = lost.app.iter().map(|app| {
+fn port_conflict_lines(conflict: &PortConflictView) -> Vec<String> {
+    let port = conflict.port;
+    let app = conflict.app.iter().map(|app| {
         format!("service port {port} is already assigned to {app}. Choose another port")
     });
-    let hosts = (!lost.hosts.is_empty()).then(|| {
-        let hosts = lost.hosts.join(", ");
+    let hosts = (!conflict.hosts.is_empty()).then(|| {
+        let hosts = conflict.hosts.join(", ");
         format!("service port {port} is in use by another process or task on {hosts}")
     });
     app.chain(hosts).collect()
@@ -127,29 +128,30 @@ fn exit_lines(why: &Why) -> Vec<String> {
         lines.push(format!("failed {failures} times in a row on {host}; preferring other nodes"));
     }
     // A task that never ran has no output.
-    if let Some(end) = why.ends.iter().rev().find(|end| end.ran_seconds.is_some()) {
-        lines.push(format!("run `bramble logs {} --stderr` for details", end.task_id));
+    if let Some(exit) = why.ends.iter().rev().find(|exit| exit.ran_seconds.is_some()) {
+        lines.push(format!("run `bramble logs {} --stderr` for details", exit.task_id));
     }
     lines
 }
 
-fn describe_exit(end: &TaskExitView) -> Vec<String> {
-    let mut line = format!("exited {} ago on {}: {}", age(end.seconds_ago), end.host, end.message);
-    match end.exit_code {
-        Some(code) if !end.message.contains(&code.to_string()) => {
+fn describe_exit(exit: &TaskExitView) -> Vec<String> {
+    let mut line =
+        format!("exited {} ago on {}: {}", age(exit.seconds_ago), exit.host, exit.message);
+    match exit.exit_code {
+        Some(code) if !exit.message.contains(&code.to_string()) => {
             line.push_str(&format!(" (exit code {code})"));
         }
         _ => {}
     }
-    match end.ran_seconds {
+    match exit.ran_seconds {
         Some(seconds) => line.push_str(&format!(", after {}", age(seconds))),
         None => line.push_str(", before it started"),
     }
-    if end.restarts > 0 {
-        line.push_str(&format!(" and {} local restarts", end.restarts));
+    if exit.restarts > 0 {
+        line.push_str(&format!(" and {} local restarts", exit.restarts));
     }
-    let words = end.last_words.lines().map(|words| format!("    {words}"));
-    std::iter::once(line).chain(words).collect()
+    let output = exit.last_words.lines().map(|output| format!("    {output}"));
+    std::iter::once(line).chain(output).collect()
 }
 
 fn forecast(outlook: &ForecastView) -> Vec<String> {
@@ -228,9 +230,9 @@ mod tests {
 
     #[test]
     fn recent_failures_count_as_problems() {
-        let well = Why { app: "/web".into(), instances: 1, running: 1, ..Why::default() };
-        assert!(render(&well).contains("no problems found"));
-        let end = |seconds_ago| TaskExitView {
+        let healthy = Why { app: "/web".into(), instances: 1, running: 1, ..Why::default() };
+        assert!(render(&healthy).contains("no problems found"));
+        let exit = |seconds_ago| TaskExitView {
             task_id: "web.1".into(),
             host: "pi-1".into(),
             message: "Command exited with status 3".into(),
@@ -240,21 +242,22 @@ mod tests {
             last_words: "no such table\nbye".into(),
             ..TaskExitView::default()
         };
-        let earlier = Why { ends: vec![end(900)], ..well.clone() };
+        let earlier = Why { ends: vec![exit(900)], ..healthy.clone() };
         assert!(render(&earlier).contains("no problems found"));
         let avoided = AvoidedView { host: "pi-1".into(), failures: 4, ..AvoidedView::default() };
-        let crashes = Why { ends: vec![end(20), end(4)], avoided: vec![avoided], ..well.clone() };
+        let crashes =
+            Why { ends: vec![exit(20), exit(4)], avoided: vec![avoided], ..healthy.clone() };
         let text = render(&crashes);
         assert!(!text.contains("no problems found"), "{text}");
-        let told: Vec<&str> = text.lines().skip(1).take(3).collect();
+        let lines: Vec<&str> = text.lines().skip(1).take(3).collect();
         let expected = "exited 4s ago on pi-1: Command exited with status 3, after 2s";
-        assert_eq!(told, [expected, "    no such table", "    bye"]);
+        assert_eq!(lines, [expected, "    no such table", "    bye"]);
         assert!(text.contains("failed 4 times in a row on pi-1"), "{text}");
         assert!(text.contains("`bramble logs web.1 --stderr`"), "{text}");
 
         let reason = "not healthy within 20 s".to_string();
-        let back = RolledBackView { version: "B".into(), at: "A".into(), reason };
-        let text = super::render(&Why { taken_back: Some(back), ..well });
+        let rollback = RolledBackView { version: "B".into(), at: "A".into(), reason };
+        let text = super::render(&Why { taken_back: Some(rollback), ..healthy });
         assert!(text.contains("version B was rolled back at A: not healthy within 20 s"), "{text}");
         assert!(!text.contains("no problems found"), "{text}");
     }
