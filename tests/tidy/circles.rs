@@ -1,11 +1,16 @@
-//! Top-level modules of a crate depend in one direction only: to understand a module, it is enough
-//! to read those that it uses.
+//! Checks that the top-level modules of each crate, and the children of some large modules, have no
+//! import cycles. To understand a module, it is then enough to read the modules that it uses.
 
 use crate::sources::{Source, sources};
 use crate::{IMPORTS, code, is_comment, offending};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The modules that each module of a crate uses.
+/// Modules whose children must have no cycles: the crate, the module, and whether the rule also
+/// applies within each child, recursively.
+const ACYCLIC_PARENTS: [(&str, &str, bool); 3] =
+    [("agent", "reconciler", false), ("agent", "runtime", false), ("cli", "commands", true)];
+
+/// The sibling modules that each module uses.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
 /// The top-level module of a file; `None` for the crate's root, and for tests, which may use all
@@ -20,40 +25,76 @@ fn module_of(path: &str) -> Option<&str> {
         .then_some(name)
 }
 
-/// The names after `crate::` in a text, also if several are in braces.
-fn named(text: &str) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    for (at, _) in text.match_indices("crate::") {
-        if text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':' || c == '$') {
-            continue;
-        }
-        let rest = &text[at + "crate::".len()..];
-        let Some(inner) = rest.strip_prefix('{') else {
-            found.extend(first_word(rest));
-            continue;
-        };
-        let mut depth = 0;
-        let mut item = true;
-        for (at, c) in inner.char_indices() {
-            match c {
-                '{' => depth += 1,
-                '}' if depth == 0 => break,
-                '}' => depth -= 1,
-                ',' if depth == 0 => item = true,
-                c if item && !c.is_whitespace() => {
-                    found.extend(first_word(&inner[at..]));
-                    item = false;
-                }
-                _ => {}
+/// Returns the text of a file without its comment lines and unit tests.
+fn code_text(source: &Source) -> String {
+    let lines = code(source).map(|(_, line)| line).filter(|line| !is_comment(line));
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+fn is_identifier_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// Parses the path or `use` tree at the start of `text`, and adds each of its paths to `found`,
+/// prefixed with `path`. Returns the remaining text.
+fn expand<'a>(text: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a str>>) -> &'a str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        loop {
+            rest = expand(rest, path.clone(), found);
+            // This skips an alias or a glob.
+            let Some(end) = rest.find([',', '}']) else { return "" };
+            let is_last = rest[end..].starts_with('}');
+            rest = &rest[end + 1..];
+            if is_last {
+                return rest;
             }
+        }
+    }
+    let (name, rest) = text.split_at(text.find(|c| !is_identifier_char(c)).unwrap_or(text.len()));
+    if !name.is_empty() {
+        path.push(name);
+        if let Some(rest) = rest.strip_prefix("::") {
+            return expand(rest, path, found);
+        }
+    }
+    found.push(path);
+    rest
+}
+
+/// Returns the paths in `text` that follow `start`, which must not be the middle of another path.
+fn paths_after<'a>(start: &str, text: &'a str) -> Vec<Vec<&'a str>> {
+    let mut found = Vec::new();
+    for (at, _) in text.match_indices(start) {
+        if !text[..at].ends_with(|c| is_identifier_char(c) || c == ':' || c == '$') {
+            expand(&text[at + start.len()..], Vec::new(), &mut found);
         }
     }
     found
 }
 
-fn first_word(text: &str) -> Option<String> {
-    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
-    Some(text[..end].to_string()).filter(|word| !word.is_empty())
+/// Returns the names that directly follow `crate::` in a text.
+fn named(text: &str) -> BTreeSet<String> {
+    let paths = paths_after("crate::", text);
+    paths.iter().filter_map(|path| path.first()).map(|name| name.to_string()).collect()
+}
+
+/// Returns the `crate::` and `super::` paths in the text of `module`, relative to the crate root.
+fn absolute_paths<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
+    let relative = paths_after("super::", text).into_iter().map(|path| {
+        let further = path.iter().take_while(|name| **name == "super").count();
+        [&module[..module.len().saturating_sub(1 + further)], &path[further..]].concat()
+    });
+    paths_after("crate::", text).into_iter().chain(relative).collect()
+}
+
+/// Drops each module's uses of itself and of names that are not modules.
+fn between_modules(mut uses: Uses) -> Uses {
+    let modules: BTreeSet<String> = uses.keys().cloned().collect();
+    for (module, used) in &mut uses {
+        used.retain(|other| other != module && modules.contains(other));
+    }
+    uses
 }
 
 fn uses_of(crate_dir: &str) -> Uses {
@@ -62,15 +103,45 @@ fn uses_of(crate_dir: &str) -> Uses {
     let mut uses = Uses::new();
     for source in sources().iter().filter(inside) {
         let Some(module) = module_of(&source.path[root.len()..]) else { continue };
-        let lines = code(source).map(|(_, line)| line).filter(|line| !is_comment(line));
-        let text: String = lines.flat_map(|line| [line, "\n"]).collect();
-        uses.entry(module.to_string()).or_default().extend(named(&text));
+        uses.entry(module.to_string()).or_default().extend(named(&code_text(source)));
     }
-    let modules: BTreeSet<String> = uses.keys().cloned().collect();
-    for (module, used) in &mut uses {
-        used.retain(|other| other != module && modules.contains(other));
+    between_modules(uses)
+}
+
+/// The code of each module of a crate, by module path.
+type Modules<'a> = BTreeMap<Vec<&'a str>, String>;
+
+/// Returns the modules of a crate, excluding its root and its tests.
+fn modules_of(crate_dir: &str) -> Modules<'static> {
+    let root = format!("{crate_dir}/src/");
+    let module = |source: &'static Source| {
+        let file = source.path.strip_prefix(&root).filter(|file| module_of(file).is_some())?;
+        let path = file.trim_end_matches(".rs").trim_end_matches("/mod");
+        Some((path.split('/').collect(), code_text(source)))
+    };
+    sources().iter().filter_map(module).collect()
+}
+
+/// Returns the siblings that each child of `parent` uses. A child includes its descendants. An item
+/// that `parent` imports or re-exports from a child counts as that child.
+fn sibling_uses<'a>(modules: &'a Modules<'a>, parent: &[&'a str]) -> Uses {
+    let imports = paths_after("use ", modules.get(parent).map_or("", String::as_str));
+    let origins: BTreeMap<&str, &str> = imports
+        .iter()
+        .filter_map(|path| Some((*path.last()?, *path.iter().find(|name| **name != "self")?)))
+        .collect();
+    let child = |path: &[&'a str]| path.strip_prefix(parent)?.first().copied();
+    let children: BTreeSet<&str> = modules.keys().filter_map(|module| child(module)).collect();
+    let mut uses = Uses::new();
+    for (module, text) in modules {
+        let Some(user) = child(module) else { continue };
+        let used = uses.entry(user.to_string()).or_default();
+        for name in absolute_paths(module, text).iter().filter_map(|path| child(path)) {
+            let origin = origins.get(name).filter(|_| !children.contains(name));
+            used.insert(origin.unwrap_or(&name).to_string());
+        }
     }
-    uses
+    between_modules(uses)
 }
 
 /// Removes the modules that need no other module, again and again; returns what is left.
@@ -97,6 +168,41 @@ fn modules_of_a_crate_depend_in_one_direction() {
         circle(uses_of(crate_dir)).into_iter().map(move |told| format!("{crate_dir}: {told}"))
     });
     offending("import cycles", found.collect());
+}
+
+#[test]
+fn children_of_large_modules_have_no_cycles() {
+    let mut found = Vec::new();
+    for (crate_dir, top, recursive) in ACYCLIC_PARENTS {
+        let modules = modules_of(crate_dir);
+        assert!(modules.contains_key(&[top][..]), "{crate_dir} has no module {top}");
+        for parent in modules.keys().filter(|path| path[0] == top && (recursive || path.len() == 1))
+        {
+            for line in circle(sibling_uses(&modules, parent)) {
+                found.push(format!("{crate_dir}::{}: {line}", parent.join("::")));
+            }
+        }
+    }
+    offending("import cycles between sibling modules", found);
+}
+
+#[test]
+fn siblings_are_found_through_relative_paths_and_reexports() {
+    let modules: Modules<'_> = [
+        ("p", "pub use c::{Item, Other};\nuse self::d::Private;\npub struct Own;"),
+        ("p/a", "use super::{Own, b::{X as Y, Z}, Item};"),
+        ("p/b", "fn f() { super::Private::new(); crate::q::a::f(); }"),
+        ("p/c", "use super::*;"),
+        ("p/c/inner", "use super::d;\nuse super::super::a;"),
+        ("p/d", "use crate::{p::b, q};"),
+    ]
+    .into_iter()
+    .map(|(path, text)| (path.split('/').collect(), text.to_string()))
+    .collect();
+    assert_eq!(
+        format!("{:?}", sibling_uses(&modules, &["p"])),
+        r#"{"a": {"b", "c"}, "b": {"d"}, "c": {"a"}, "d": {"b"}}"#
+    );
 }
 
 #[test]

@@ -181,6 +181,7 @@ fn master_modules_respect_their_layers() {
     let none = ["crate::api", "crate::control", "crate::dispatcher"];
     found.extend(uses(&none, module("consensus")));
     found.extend(uses(&none, module("membership")));
+    found.extend(uses(&["crate::api"], module("webhook")));
     offending("imports that ARCHITECTURE.md forbids in the master", found);
 }
 

@@ -36,6 +36,7 @@ pub fn sources() -> &'static [Source] {
             "gateway",
             "compose",
             "host",
+            "ui",
             "image-tools",
             "cli",
             "tests",
