@@ -1,9 +1,11 @@
-//! Local resources of a node: durable files, the safeguards around sled stores, and heap trimming.
+//! Local resources of a node: durable files, encryption at rest, the safeguards around sled stores,
+//! and heap trimming.
 
 mod durable;
 mod memory;
 mod prepare_store;
 mod reserve;
+mod seal;
 mod spare_copy;
 mod store_panic;
 mod watermark;
@@ -12,6 +14,7 @@ pub use durable::{DurableError, write_private};
 pub use memory::trim_memory;
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;
+pub use seal::{SealError, SealingKey};
 pub use spare_copy::SpareCopy;
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
 pub use watermark::{WatermarkFile, record_checksum};

@@ -51,7 +51,6 @@ pub use pki::authority::{AuthorityError, ClusterCa};
 pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
 pub use pki::identity::{Identity, IdentityError, NodeKey, node_id_of};
-pub use pki::seal::{SealError, SealingKey};
 pub use pki::token::{JoinToken, TokenError, short_ca};
 pub use pki::web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, web_server_with};
 pub use port::Port;

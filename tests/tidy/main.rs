@@ -15,7 +15,7 @@ const FILE_LINES_MAX: usize = 600;
 /// Which of our crates each crate may depend on.
 const IMPORTS: [(&str, &[&str]); 18] = [
     ("compose", &["bramble-core"]),
-    ("host", &["bramble-protocol"]),
+    ("host", &["bramble-core", "bramble-protocol"]),
     ("core", &[]),
     ("protocol", &["bramble-core"]),
     ("net", &["bramble-host", "bramble-core", "bramble-protocol"]),

@@ -2,7 +2,7 @@
 
 use super::{Backup, BackupError, octets};
 use bramble_core::model::{Sealed, Time};
-use bramble_net::SealingKey;
+use bramble_host::SealingKey;
 use bramble_protocol::codec;
 use bramble_protocol::secret::Secret;
 use serde::{Deserialize, Serialize};

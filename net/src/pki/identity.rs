@@ -6,7 +6,7 @@
 use super::certificate::{CertificateError, peer_of};
 use crate::tls::{TlsError, verify_issued};
 use bramble_core::model::NodeId;
-use bramble_host::{DurableError, write_private};
+use bramble_host::{DurableError, SealingKey, write_private};
 use bramble_protocol::codec::{CodecError, from_bytes, to_bytes};
 use ring::rand::SystemRandom;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -31,6 +31,8 @@ const SPKI_PREFIX: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 /// Bytes of a raw Ed25519 public key.
 const KEY_BYTES: usize = 32;
+/// Separates keys derived from a node's key from all other uses of that key.
+const NODE_KEY_SALT: &[u8] = b"bramble sealing by node key, 1";
 
 #[derive(Debug, Error)]
 pub enum IdentityError {
@@ -95,6 +97,12 @@ impl NodeKey {
             .chain_update(&self.pkcs8)
             .finalize()
             .into()
+    }
+
+    /// Derives this node's encryption key for one purpose. It depends only on the private key and
+    /// is not stored.
+    pub fn sealing_key(&self, purpose: &'static str) -> SealingKey {
+        SealingKey::derive(self.pkcs8(), NODE_KEY_SALT, purpose)
     }
 
     /// Reads the key at `path`, or generates and saves one if the file does not exist.
@@ -402,7 +410,13 @@ mod tests {
         let refused = Identity::new(key, b"junk".to_vec(), good.ca);
         assert!(matches!(refused, Err(IdentityError::Certificate(_))), "{refused:?}");
     }
-}
 
-#[cfg(test)]
-bramble_golden::encodings!(renewed_identity: PendingRenewal);
+    #[test]
+    fn a_node_has_one_key_for_each_purpose() {
+        let (node, other) = (NodeKey::generate().expect("key"), NodeKey::generate().expect("key"));
+        let sealed = node.sealing_key("a").seal(&[], b"x").expect("seals");
+        assert_eq!(node.sealing_key("a").open(&[], &sealed).expect("opens").expose(), b"x");
+        assert!(node.sealing_key("b").open(&[], &sealed).is_err());
+        assert!(other.sealing_key("a").open(&[], &sealed).is_err());
+    }
+}

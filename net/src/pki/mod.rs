@@ -4,6 +4,5 @@ pub(super) mod authority;
 pub(super) mod certificate;
 pub(super) mod https_ca;
 pub(super) mod identity;
-pub(super) mod seal;
 pub(super) mod token;
 pub(super) mod web_tls;

@@ -4,7 +4,6 @@
 //! ciphertext is bound to a context (its kind and owner) and cannot be decrypted in another
 //! context.
 
-use super::identity::NodeKey;
 use bramble_core::model::Sealed;
 use bramble_protocol::secret::Secret;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -20,8 +19,6 @@ use thiserror::Error;
 const FORMAT_VERSION: u8 = 1;
 /// Key length in bytes.
 const KEY_BYTES: usize = 32;
-/// Separates keys derived from a node's key from all other uses of that key.
-const NODE_KEY_SALT: &[u8] = b"bramble sealing by node key, 1";
 
 #[derive(Debug, Error)]
 pub enum SealError {
@@ -72,6 +69,16 @@ impl SealingKey {
         let mut bytes = vec![0; KEY_BYTES];
         pbkdf2::derive(PBKDF2_HMAC_SHA256, rounds, salt, passphrase.expose(), &mut bytes);
         SealingKey::new(&Secret::new(bytes)).expect("a key has as many bytes as were derived")
+    }
+
+    /// Derives a key for one purpose from high-entropy key material (HKDF-SHA256, RFC 5869).
+    pub fn derive(material: &[u8], salt: &[u8], purpose: &str) -> SealingKey {
+        let derived = Salt::new(HKDF_SHA256, salt).extract(material);
+        let info = [purpose.as_bytes()];
+        let key = derived
+            .expand(&info, &CHACHA20_POLY1305)
+            .expect("a key is shorter than HKDF's longest output");
+        SealingKey(LessSafeKey::new(UnboundKey::from(key)))
     }
 
     /// Encrypts `plain` for `context` with a random 96-bit nonce, which allows billions of values
@@ -128,19 +135,6 @@ fn associated_data(context: &[&str]) -> Vec<u8> {
     all
 }
 
-impl NodeKey {
-    /// Derives this node's key for one purpose (HKDF, RFC 5869). It depends only on the private key
-    /// and is not stored.
-    pub fn sealing_key(&self, purpose: &'static str) -> SealingKey {
-        let derived = Salt::new(HKDF_SHA256, NODE_KEY_SALT).extract(self.pkcs8());
-        let info = [purpose.as_bytes()];
-        let key = derived
-            .expand(&info, &CHACHA20_POLY1305)
-            .expect("a key is shorter than HKDF's longest output");
-        SealingKey(LessSafeKey::new(UnboundKey::from(key)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,14 +176,5 @@ mod tests {
         };
         assert!(open("a", b"salt", 3));
         assert!(!open("b", b"salt", 3) && !open("a", b"tlas", 3) && !open("a", b"salt", 4));
-    }
-
-    #[test]
-    fn a_node_has_one_key_for_each_purpose() {
-        let (node, other) = (NodeKey::generate().expect("key"), NodeKey::generate().expect("key"));
-        let sealed = node.sealing_key("a").seal(&[], b"x").expect("seals");
-        assert_eq!(node.sealing_key("a").open(&[], &sealed).expect("opens").expose(), b"x");
-        assert!(node.sealing_key("b").open(&[], &sealed).is_err());
-        assert!(other.sealing_key("a").open(&[], &sealed).is_err());
     }
 }
