@@ -93,8 +93,17 @@ fn crates_import_downwards_only() {
 #[test]
 fn core_depends_on_nothing_that_does_io() {
     // Calendars are tables: without their features, neither of these reads a clock.
-    let allowed =
-        ["chrono", "croner", "fancy-regex", "idna", "jiff", "serde", "strsim", "thiserror"];
+    let allowed = [
+        "chrono",
+        "croner",
+        "fancy-regex",
+        "idna",
+        "ipnet",
+        "jiff",
+        "serde",
+        "strsim",
+        "thiserror",
+    ];
     let extra = manifest("core").dependencies;
     let extra = extra.into_iter().filter(|name| !allowed.contains(&name.as_str())).collect();
     offending("dependencies of core outside its list", extra);

@@ -2,7 +2,12 @@
 
 use bramble_core::model::Time;
 use bramble_protocol::timestamp;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::fmt::{self, Display, Write};
+
+/// Characters to percent-encode in a URL: all except `/` and the unreserved ones (RFC 3986).
+const URL_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// Escapes a value for HTML content or an attribute.
 pub struct Text<T>(pub T);
@@ -40,15 +45,7 @@ pub struct UrlPart<'a>(pub &'a str);
 
 impl Display for UrlPart<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in self.0.bytes() {
-            match byte {
-                b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
-                    f.write_char(char::from(byte))?;
-                }
-                other => write!(f, "%{other:02X}")?,
-            }
-        }
-        Ok(())
+        write!(f, "{}", utf8_percent_encode(self.0, URL_ESCAPES))
     }
 }
 

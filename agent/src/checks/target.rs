@@ -3,7 +3,11 @@
 use bramble_core::model::{
     Check, CheckProbe, HealthCheck, HealthCheckKind, ReadinessProbe, TaskNetwork, TaskSpec,
 };
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// An unescaped space or newline would terminate the request line early.
+const REQUEST_LINE_ESCAPES: &AsciiSet = &CONTROLS.add(b' ');
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HttpTarget {
@@ -97,15 +101,8 @@ fn address_of(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr
 }
 
 fn request_path(path: Option<&str>) -> String {
-    let mut text = String::from("/");
-    for byte in path.unwrap_or_default().trim_start_matches('/').bytes() {
-        match byte {
-            0x21..=0x7e => text.push(char::from(byte)),
-            // An unescaped space or newline would terminate the request line early.
-            _ => text.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    text
+    let path = path.unwrap_or_default().trim_start_matches('/');
+    format!("/{}", utf8_percent_encode(path, REQUEST_LINE_ESCAPES))
 }
 
 #[cfg(test)]

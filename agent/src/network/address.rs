@@ -3,6 +3,7 @@
 //! Pure: makes no system calls.
 
 use bramble_core::model::SubnetShare;
+use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -54,64 +55,58 @@ pub enum AddressError {
 
 /// An IPv4 network.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Subnet {
-    base: u32,
-    prefix: u8,
-}
+pub struct Subnet(Ipv4Net);
 
 impl Subnet {
-    const fn literal(octets: [u8; 4], prefix: u8) -> Subnet {
-        Subnet { base: u32::from_be_bytes(octets), prefix }
+    const fn literal([a, b, c, d]: [u8; 4], prefix: u8) -> Subnet {
+        Subnet(Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix))
     }
 
     /// Returns the network that contains `address`. The prefix is capped at 32.
     pub fn containing(address: Ipv4Addr, prefix: u8) -> Subnet {
-        let prefix = prefix.min(32);
-        Subnet { base: u32::from(address) & mask(prefix), prefix }
+        Subnet(Ipv4Net::new_assert(address, prefix.min(32)).trunc())
     }
 
     /// Returns share `number` of this range, or `None` if the number is out of range.
-    fn part(&self, number: u32) -> Option<Subnet> {
-        let fits = number < 1 << (SHARE_PREFIX - self.prefix);
-        let base = self.base + (number << (32 - SHARE_PREFIX));
-        fits.then_some(Subnet { base, prefix: SHARE_PREFIX })
+    fn part(&self, number: usize) -> Option<Subnet> {
+        self.0.subnets(SHARE_PREFIX).ok()?.nth(number).map(Subnet)
+    }
+
+    /// The network address as a number.
+    fn base(&self) -> u32 {
+        self.0.network().to_bits()
     }
 
     /// Prefix length in bits.
     pub fn prefix(&self) -> u8 {
-        self.prefix
+        self.0.prefix_len()
     }
 
     /// The bridge's own address: the first one of the subnet.
     pub fn gateway(&self) -> Ipv4Addr {
-        Ipv4Addr::from(self.base + 1)
+        Ipv4Addr::from(self.base() + 1)
     }
 
     /// Returns whether the two subnets have an address in common.
     pub fn overlaps(&self, other: &Subnet) -> bool {
-        let shorter = mask(self.prefix.min(other.prefix));
-        self.base & shorter == other.base & shorter
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// Returns whether the subnet contains `address`.
     pub fn contains(&self, address: Ipv4Addr) -> bool {
-        u32::from(address) & mask(self.prefix) == self.base
+        self.0.contains(&address)
     }
 
     /// Returns the number of task addresses, excluding the network, gateway and broadcast
     /// addresses.
     fn hosts(&self) -> u32 {
-        (1 << (32 - u32::from(self.prefix))) - 3
+        self.0.hostmask().to_bits() - 2
     }
-}
-
-fn mask(prefix: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0)
 }
 
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", Ipv4Addr::from(self.base), self.prefix)
+        fmt::Display::fmt(&self.0, f)
     }
 }
 
@@ -140,7 +135,7 @@ impl FromStr for Subnet {
 /// Returns the candidate subnets for a share in order of preference, or none if its number is too
 /// high.
 pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
-    SHARED.into_iter().filter_map(move |range| range.part(u32::from(share.number)))
+    SHARED.into_iter().filter_map(move |range| range.part(usize::from(share.number)))
 }
 
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
@@ -150,10 +145,9 @@ pub fn remote_ranges(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv
     let prefix = SHARE_PREFIX - u8::try_from(given.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
         .into_iter()
-        .map(|range| Subnet { base: range.base, prefix: prefix.max(range.prefix) });
+        .map(|range| Subnet::containing(range.0.network(), prefix.max(range.prefix())));
     let free = ranges.filter(|range| !taken.iter().any(|other| other.overlaps(range)));
-    free.map(|range| (Ipv4Addr::from(range.base), Ipv4Addr::from(range.base | !mask(range.prefix))))
-        .collect()
+    free.map(|range| (range.0.network(), range.0.broadcast())).collect()
 }
 
 /// Returns the first subnet from `preferred`, then `CANDIDATES`, that does not overlap `taken`.
@@ -184,7 +178,7 @@ impl AddressPool {
     /// Creates a pool of the addresses in `subnet`, with those in `used` already allocated.
     pub fn new(subnet: Subnet, used: BTreeSet<Ipv4Addr>) -> AddressPool {
         let last = used.iter().next_back().map(|last| u32::from(*last)).unwrap_or(0);
-        let next = last.saturating_sub(subnet.base + 1) % subnet.hosts();
+        let next = last.saturating_sub(subnet.base() + 1) % subnet.hosts();
         AddressPool { subnet, used, next }
     }
 
@@ -195,7 +189,7 @@ impl AddressPool {
     pub fn take(&mut self) -> Result<Ipv4Addr, AddressError> {
         let hosts = self.subnet.hosts();
         for _ in 0..hosts {
-            let address = Ipv4Addr::from(self.subnet.base + 2 + self.next);
+            let address = Ipv4Addr::from(self.subnet.base() + 2 + self.next);
             self.next = (self.next + 1) % hosts;
             if self.used.insert(address) {
                 return Ok(address);
@@ -269,7 +263,7 @@ mod tests {
         for number in 0..256 {
             let subnet = first(number).expect("a share");
             assert!(SHARED[0].overlaps(&subnet) && subnet.prefix() == SHARE_PREFIX);
-            assert!(seen.insert(subnet.base), "{number}");
+            assert!(seen.insert(subnet.base()), "{number}");
         }
         assert_eq!(first(2).map(|subnet| subnet.to_string()), Some("10.228.8.0/22".into()));
         assert_eq!(first(256), None);

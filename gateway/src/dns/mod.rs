@@ -5,13 +5,13 @@ mod forward;
 mod upstream;
 mod zone;
 
-use bramble_core::services::{DnsRecords, ServiceTable};
+use bramble_core::services::{Cidr, DnsRecords, ServiceTable};
 use bramble_protocol::gateway::{DnsClients, DnsListener};
 use forward::Forwarder;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::DNSClass;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -150,10 +150,8 @@ fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
 /// cluster names, and `None` if it is not served at all.
 fn allows_recursion(at: DnsListener, client: IpAddr) -> Option<bool> {
     let DnsClients::Near(bits) = at.clients else { return Some(false) };
-    let (IpAddr::V4(own), IpAddr::V4(client)) = (at.ip, client) else { return None };
-    let network =
-        |ip: Ipv4Addr| ip.to_bits().checked_shr(32 - u32::from(bits.min(32))).unwrap_or(0);
-    (network(own) == network(client)).then_some(true)
+    let network = Cidr::new(at.ip, bits.min(32)).filter(|network| network.is_ipv4())?;
+    network.contains(client).then_some(true)
 }
 
 /// Serves DNS over UDP.
@@ -227,8 +225,7 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let way =
-        QueryContext { recursive: false, tcp: false, local_ip: IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    let way = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
     let answer = runtime.block_on(Dns::default().respond(bytes, way));
     assert!(answer.is_none_or(|answer| answer.len() <= QUERY_BYTES_MAX));
 }

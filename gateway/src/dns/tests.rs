@@ -4,6 +4,7 @@ use bramble_core::services::{Backend, Readiness, Service, ServicePort, ServiceTa
 use hickory_proto::op::{Edns, Query};
 use hickory_proto::rr::{Name, RecordType};
 use proptest::prelude::*;
+use std::net::Ipv4Addr;
 
 const AT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

@@ -271,10 +271,9 @@ fn delete_node_flows(ip: IpAddr) {
 
 /// Returns the cluster-internal networks: all nodes, and this node's containers.
 fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
-    let whole = |ip: IpAddr| Cidr { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
-    let nodes = sources.table.nodes.iter().map(|node| whole(node.ip));
-    let own = sources.node.reach.map(whole);
-    let bridge = sources.node.bridge.map(|(ip, bits)| Cidr { ip: ip.into(), bits });
+    let nodes = sources.table.nodes.iter().map(|node| Cidr::from(node.ip));
+    let own = sources.node.reach.map(Cidr::from);
+    let bridge = sources.node.bridge.and_then(|(ip, prefix)| Cidr::new(ip.into(), prefix));
     let all: BTreeSet<Cidr> = nodes.chain(own).chain(bridge).collect();
     all.into_iter().collect()
 }

@@ -142,11 +142,8 @@ impl ServiceListeners {
             return Ok(());
         }
         self.open_relays(plan, relay).map_err(NftError::Run)?;
-        let inside: Vec<String> = inside
-            .iter()
-            .filter(|network| network.ip.is_ipv4())
-            .map(|network| format!("{}/{}", network.ip, network.bits))
-            .collect();
+        let inside: Vec<String> =
+            inside.iter().filter(|network| network.is_ipv4()).map(Cidr::to_string).collect();
         let forwards =
             !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &inside, forwards);

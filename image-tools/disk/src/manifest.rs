@@ -5,6 +5,7 @@ use super::configure::check_complete;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::flash::Image;
 use super::mbr;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -100,10 +101,9 @@ fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
 
 /// Percent-encodes a file name for use in a URL (RFC 3986).
 fn encoded(name: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    let encode =
-        |byte: u8| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") };
-    name.bytes().map(encode).collect()
+    const ESCAPES: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(name, ESCAPES).to_string()
 }
 
 fn digest(reader: &mut dyn io::Read) -> io::Result<(u64, String)> {

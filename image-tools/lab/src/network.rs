@@ -7,6 +7,7 @@ use super::machine::command;
 use super::settings::PREFIX_BITS;
 use bramble_disk::error::ErrorContext;
 use bramble_disk::tool::run;
+use ipnet::Ipv4Net;
 use serde::Deserialize;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -173,8 +174,8 @@ impl Route {
         if bits <= DEFAULT_BITS_MAX || bits > 32 {
             return false;
         }
-        let mask = u32::MAX << (32 - u32::from(bits.min(PREFIX_BITS)));
-        (u32::from(address) ^ network) & mask == 0
+        Ipv4Net::new(address, bits.min(PREFIX_BITS))
+            .is_ok_and(|route| route.contains(&Ipv4Addr::from(network)))
     }
 }
 

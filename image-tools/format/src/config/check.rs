@@ -1,6 +1,7 @@
 //! Validates values. Each function returns the value or a hint about the expected format.
 
 use super::Role;
+use ipnet::Ipv4Net;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Describes the expected format of a value.
@@ -93,29 +94,19 @@ pub fn address(text: &str) -> Result<(Ipv4Addr, u8), FormatHint> {
         "use an IPv4 address with a prefix length, for example \"192.168.1.5/24\"";
     let (address, prefix) = text.split_once('/').ok_or(FORM)?;
     let address = host(address).ok_or(FORM)?;
-    let prefix: u8 = prefix.parse().ok().filter(|prefix| (1..=32).contains(prefix)).ok_or(FORM)?;
+    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix > 0).ok_or(FORM)?;
+    let subnet = Ipv4Net::new(address, prefix).map_err(|_| FORM)?;
     // In /31 and /32 networks, every address is a host address (RFC 3021).
-    if prefix < 31 && [network(address, prefix), broadcast(address, prefix)].contains(&address) {
+    if prefix < 31 && [subnet.network(), subnet.broadcast()].contains(&address) {
         return Err("use a host address, not the network or broadcast address");
     }
     Ok((address, prefix))
 }
 
-fn mask(prefix: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0)
-}
-
-fn network(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
-    (u32::from(address) & mask(prefix)).into()
-}
-
-fn broadcast(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
-    (u32::from(address) | !mask(prefix)).into()
-}
-
 /// Returns whether a gateway is another host in the address's subnet.
 pub fn is_valid_gateway((address, prefix): (Ipv4Addr, u8), gateway: Ipv4Addr) -> bool {
-    gateway != address && network(gateway, prefix) == network(address, prefix)
+    gateway != address
+        && Ipv4Net::new(address, prefix).is_ok_and(|subnet| subnet.contains(&gateway))
 }
 
 pub fn gateway(text: &str) -> Result<Ipv4Addr, FormatHint> {

@@ -12,13 +12,16 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use multer::{Constraints, Field, Multipart, SizeLimit};
-use std::fmt::Write;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::io;
 use std::sync::Arc;
 use tokio_util::io::ReaderStream;
 
 /// Maximum size of a multipart body in bytes, excluding the file.
 const OVERHEAD_BYTES_MAX: u64 = 64 * 1024;
+/// Characters to percent-encode in a path: all except `/` and the unreserved ones (RFC 3986).
+const PATH_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 fn store(call: &RequestContext) -> Result<&Arc<Artifacts>, ApiError> {
     call.shared.artifacts.as_ref().ok_or(ApiError::NoArtifactStore)
@@ -88,16 +91,8 @@ fn chunk_stream(
 
 /// Returns the artifact's URL, with the host name that the client used to reach this node.
 fn location(call: &RequestContext, path: &ArtifactPath) -> String {
-    let mut url = format!("http://{}/v2/artifacts/", call.host());
-    for byte in path.as_str().bytes() {
-        match byte {
-            b'/' | b'-' | b'.' | b'_' | b'~' => url.push(char::from(byte)),
-            _ if byte.is_ascii_alphanumeric() => url.push(char::from(byte)),
-            // Writing to a String cannot fail.
-            _ => drop(write!(url, "%{byte:02X}")),
-        }
-    }
-    url
+    let path = utf8_percent_encode(path.as_str(), PATH_ESCAPES);
+    format!("http://{}/v2/artifacts/{path}", call.host())
 }
 
 /// `GET /v2/artifacts/{path}`.

@@ -9,6 +9,7 @@
 //! Pod suffixes follow `::`, which starts a new segment.
 
 use bramble_core::model::{AppId, GroupId};
+use percent_encoding::percent_decode_str;
 
 /// Separates a pod id from its suffix.
 const POD_SUFFIX_SEPARATOR: &str = "::";
@@ -48,7 +49,9 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     let cut = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
     };
-    let path = decode(path);
+    // Decoding must precede splitting, because some clients encode the slashes in an app id.
+    // Malformed sequences are left unchanged.
+    let path = percent_decode_str(path).decode_utf8_lossy();
     let plain = cut(&path);
     match is_pod_path(&plain) {
         true => cut(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
@@ -100,28 +103,6 @@ fn match_segments<'a>(
         parts.pop();
     }
     false
-}
-
-/// Percent-decodes a path, leaving malformed sequences unchanged. Decoding must precede splitting,
-/// because some clients encode the slashes in an app id.
-fn decode(path: &str) -> String {
-    let bytes = path.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let digits = bytes.get(at + 1..at + 3).and_then(|d| std::str::from_utf8(d).ok());
-        match digits.and_then(|d| u8::from_str_radix(d, 16).ok()).filter(|_| bytes[at] == b'%') {
-            Some(byte) => {
-                out.push(byte);
-                at += 3;
-            }
-            None => {
-                out.push(bytes[at]);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }
 
 #[cfg(test)]
