@@ -195,5 +195,4 @@ fn readiness_changed(told: &ReadinessResult, found: &ReadinessResult) -> bool {
 }
 
 #[cfg(test)]
-#[path = "checks/tests.rs"]
 mod tests;

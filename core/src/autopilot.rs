@@ -139,5 +139,4 @@ fn ids(masters: &[MasterStatus], wanted: impl Fn(&MasterStatus) -> bool) -> BTre
 }
 
 #[cfg(test)]
-#[path = "autopilot_tests.rs"]
 mod tests;

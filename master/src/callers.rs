@@ -190,5 +190,4 @@ async fn responding_address(links: &[Connection]) -> Option<SocketAddr> {
 }
 
 #[cfg(test)]
-#[path = "callers_tests.rs"]
 mod tests;

@@ -269,5 +269,4 @@ impl Probes<'_> {
 }
 
 #[cfg(test)]
-#[path = "pod_tests.rs"]
 mod tests;

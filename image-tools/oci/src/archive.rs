@@ -429,5 +429,4 @@ fn check_blob_name(name: &str, staged: &Staged) -> Result<(), StoreError> {
 }
 
 #[cfg(test)]
-#[path = "archive_tests.rs"]
 mod tests;

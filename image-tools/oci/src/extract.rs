@@ -253,5 +253,4 @@ impl<R: Read> Read for SizeLimitedReader<R> {
 }
 
 #[cfg(test)]
-#[path = "extract_tests.rs"]
 mod tests;

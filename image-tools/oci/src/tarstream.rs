@@ -385,5 +385,4 @@ fn until_nul(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "tarstream_tests.rs"]
 mod tests;

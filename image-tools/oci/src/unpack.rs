@@ -428,5 +428,4 @@ fn times((tv_sec, nanos): (i64, u32)) -> Timestamps {
 }
 
 #[cfg(test)]
-#[path = "unpack_tests.rs"]
 mod tests;

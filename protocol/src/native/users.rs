@@ -51,3 +51,10 @@ pub struct NewToken {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
 }
+
+/// Response to `POST /v1/bramble/first-user`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstUser {
+    /// The setup code that creates the first user in the web UI.
+    pub code: String,
+}

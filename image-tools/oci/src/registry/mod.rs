@@ -366,5 +366,4 @@ impl Pull {
 }
 
 #[cfg(test)]
-#[path = "../registry_tests.rs"]
 mod tests;

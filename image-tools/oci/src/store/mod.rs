@@ -384,5 +384,4 @@ fn remove_any(path: &Path) -> Result<(), StoreError> {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

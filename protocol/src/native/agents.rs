@@ -1,0 +1,144 @@
+//! Agents: their resources, hardware, usage and draining.
+
+use crate::usage::UsageReport;
+use bramble_core::model::HostAlert;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// One item of `GET /v1/bramble/agents`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AgentView {
+    pub id: String,
+    pub name: String,
+    /// As recorded in the cluster's state.
+    pub reachable: bool,
+    /// Whether the responding master has a session with the agent.
+    pub connected: bool,
+    pub total: Amounts,
+    /// Resources allocated to non-terminal tasks.
+    pub used: Amounts,
+    /// Number of non-terminal tasks.
+    pub tasks: u64,
+    /// Host ports that the agent offers, as inclusive ranges.
+    pub ports: Vec<(u16, u16)>,
+    /// The attributes that the agent reports, with user overrides applied.
+    pub attributes: BTreeMap<String, String>,
+    /// The roles that the agent offers resources to. `*` means all roles.
+    #[serde(default)]
+    pub roles: Vec<String>,
+    /// `draining` while tasks remain to be migrated, then `drained`. Absent if no drain was
+    /// requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<String>,
+    /// Hardware readings; absent until the responding master has a report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<HardwareView>,
+    /// Devices that tasks can request with the `BRAMBLE_DEVICES` label.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<DeviceView>,
+    /// Service ports that the node cannot serve because other processes or tasks use them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub occupied_ports: Vec<u16>,
+}
+
+/// Resource amounts: `cpus` in cores, `mem` and `disk` in MiB, and whole `gpus`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Amounts {
+    pub cpus: f64,
+    pub mem: f64,
+    pub disk: f64,
+    pub gpus: u32,
+}
+
+/// Hardware readings of a node. Values without a sensor are absent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HardwareView {
+    /// Whole degrees Celsius.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub temperature: Option<i32>,
+    /// `never`, `earlier` (since the host booted) or `now`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undervoltage: Option<String>,
+    /// Whether the CPU is throttled because of heat or low voltage. Same values as `undervoltage`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttled: Option<String>,
+    /// Percentage of the SD card's lifetime used, as estimated by the card.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_wear: Option<u8>,
+    /// GiB written to the node's disks since boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written_gib: Option<u64>,
+    /// Memory page size in bytes.
+    pub page_size: u64,
+    /// Whether task memory limits are enforced. False if the kernel's memory cgroup controller is
+    /// disabled.
+    pub memory_limits: bool,
+    /// Free MiB on the node's data disk; present only when space is low.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_left: Option<u64>,
+    /// Problems in the host's configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<HostAlert>,
+}
+
+/// A device of an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DeviceView {
+    /// The IDs by which apps can request the device.
+    pub ids: Vec<String>,
+    /// Whether several tasks may use the device at the same time.
+    pub shared: bool,
+    /// Tasks that the device is assigned to.
+    #[serde(default)]
+    pub tasks: Vec<String>,
+}
+
+/// Body of `PATCH /v1/bramble/agents/{agent}`. Omitted values are left unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AgentPatch {
+    /// `null` removes an attribute.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, Option<String>>,
+    /// An empty list offers resources to all roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles: Option<Vec<String>>,
+}
+
+/// One item of `GET /v1/bramble/usage`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeUsageView {
+    pub id: String,
+    pub name: String,
+    #[serde(flatten)]
+    pub measured: UsageReport,
+}
+
+/// Response to `GET`, `POST` and `DELETE /v1/bramble/agents/{agent}/drain`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainView {
+    pub agent_id: String,
+    pub host: String,
+    /// `open`, `draining` or `drained`.
+    pub state: String,
+    /// When draining began.
+    #[serde(default)]
+    pub since: Option<String>,
+    /// Tasks still on the agent.
+    pub tasks: Vec<DrainTask>,
+}
+
+/// A task that is still on a draining agent, with the reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainTask {
+    pub id: String,
+    pub app: String,
+    /// Whether the task will leave the agent without user action. If not, `message` explains why.
+    pub goes: bool,
+    pub message: String,
+}
