@@ -103,7 +103,7 @@ impl Topic {
             }
             Topic::OneOff => {
                 "bramble restarts a container whenever it exits, even on success. For a \
-                 one-off command, use `bramble exec` in a running app"
+                 one-off command, use a job, or `bramble run` without -d"
             }
             Topic::HealthChecks => {
                 "bramble replaces unhealthy containers, whereas Docker only reports them"

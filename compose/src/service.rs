@@ -32,16 +32,8 @@ const RENAMED: [(&str, &str); 17] = [
     ("blkio_config", "blkio-weight"),
 ];
 /// Keys that have no effect on a running app.
-const IGNORED_KEYS: [&str; 8] = [
-    "annotations",
-    "attach",
-    "develop",
-    "extends",
-    "profiles",
-    "post_start",
-    "pre_stop",
-    "dockerfile",
-];
+const IGNORED_KEYS: [&str; 6] =
+    ["annotations", "attach", "develop", "extends", "profiles", "dockerfile"];
 
 pub(crate) fn draft(
     name: &str,
@@ -134,6 +126,13 @@ impl AppDraft {
             "healthcheck" => self.healthcheck(value, place),
             "deploy" => self.deploy(value, place),
             "scale" => self.set_replicas(text(value, place)?, place),
+            "post_start" | "pre_stop" => {
+                self.notes.add(format!(
+                    "{place}: lifecycle hooks are not supported: ignored. Run the commands from \
+                     the container's entrypoint"
+                ));
+                Ok(())
+            }
             _ if IGNORED_KEYS.contains(&key) => Ok(()),
             _ => self.option(key, value, place),
         }

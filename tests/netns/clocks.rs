@@ -30,7 +30,7 @@ fn clocks_decades_apart_form_elect_and_run() {
         cluster.lab.kill(leader);
         let since = clients.now();
         clients.until_writable(since);
-        cluster.lab.node_mut(leader).set_variable(OFFSET, &age.to_string());
+        cluster.lab.node_mut(leader).set_env(OFFSET, &age.to_string());
         cluster.lab.start([leader]);
         cluster.wait_healthy();
     }

@@ -51,7 +51,7 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
         cluster.leader_among(&others);
         // The node may become leader again, with a clock that has jumped.
         let offset = if round == 1 { "-10" } else { "3600" };
-        cluster.lab.node_mut(leader).set_variable("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
+        cluster.lab.node_mut(leader).set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
         cluster.lab.start([leader]);
         cluster.wait_healthy();
         ended(&cluster);

@@ -224,7 +224,7 @@ fn missed_runs_follow_the_jobs_policy() {
     }
     // The clock jumps by ten hours and a half while the node is down.
     node.stop(Signal::SIGTERM);
-    node.set_variable(OFFSET, &(10 * HOUR_S + HOUR_S / 2).to_string());
+    node.set_env(OFFSET, &(10 * HOUR_S + HOUR_S / 2).to_string());
     node.up();
     let successes = |name: &str| job(&node, name)["successes"].as_u64().expect("a number");
     eventually("all runs", || (successes("all") == 11 && successes("once") == 2).then_some(()));

@@ -110,7 +110,7 @@ fn a_project_of_the_previous_release_keeps_its_id_and_data() {
     let task = node.running("docker/db", 1)[0]["id"].clone();
     node.stop(Signal::SIGTERM);
     node.set_program(&bramble_tests::bramble());
-    node.set_variable("BRAMBLE_UPDATE_GRACE", "1s");
+    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
     node.up();
     eventually("the new feature level", || {
         node.bramble(&["settings", "dropout-tolerance=auto"]).status.success().then_some(())

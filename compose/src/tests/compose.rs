@@ -248,3 +248,16 @@ fn web_apps_keep_their_host_names() {
     let (found, _) = one("environment: {VIRTUAL_HOST: c.com, VIRTUAL_PORT: 81}\nports: [80, 81]");
     assert_eq!(found["labels"]["HAPROXY_1_VHOST"], "c.com");
 }
+
+#[test]
+fn lifecycle_hooks_produce_a_note() {
+    let (_, done) = one("post_start: [{command: ./init}]\npre_stop: [{command: ./flush}]");
+    noted(&done, &["services.a.post_start", "not supported"]);
+    noted(&done, &["services.a.pre_stop", "not supported"]);
+}
+
+#[test]
+fn one_off_services_are_referred_to_jobs() {
+    let (_, done) = one("restart: \"no\"");
+    noted(&done, &["services.a.restart", "a job", "`bramble run`"]);
+}

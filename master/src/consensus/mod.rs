@@ -352,7 +352,11 @@ impl Consensus {
         let other = leadership
             .wait_for(|seen| seen.leader.as_ref().is_some_and(|leader| *leader != self.node));
         match tokio::time::timeout(most, other).await {
-            Ok(_) => tracing::info!("leadership transferred"),
+            Ok(Ok(_)) => tracing::info!("leadership transferred"),
+            Ok(Err(_)) => {
+                tracing::warn!("stepped down, but Raft stopped before a new leader was elected");
+                return false;
+            }
             Err(_) => {
                 tracing::warn!("stepped down, but no new leader was elected in time");
                 return false;

@@ -213,10 +213,12 @@ impl Dispatcher {
         for (agent_id, life) in back {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
             if recordable && self.incarnation(&agent_id) == Some(life) {
-                tracing::info!(%agent_id, "agent returned from a network dropout");
-                if let Err(error) = self.propose.propose(Command::RecordDropout { agent_id }).await
-                {
-                    tracing::warn!(%error, "failed to record network dropout");
+                let command = Command::RecordDropout { agent_id: agent_id.clone() };
+                match self.propose.propose(command).await {
+                    Ok(_) => tracing::info!(%agent_id, "agent returned from a network dropout"),
+                    Err(error) => {
+                        tracing::warn!(%agent_id, %error, "failed to record network dropout")
+                    }
                 }
             }
         }
@@ -233,10 +235,12 @@ impl Dispatcher {
 
     /// Commits an agent's reachability, and returns whether that succeeded.
     async fn set_reachable(&self, agent_id: &AgentId, reachable: bool) -> bool {
-        tracing::warn!(%agent_id, reachable, "agent reachability changed");
         let command = Command::SetReachable { agent_id: agent_id.clone(), reachable };
         match self.propose.propose(command).await {
-            Ok(_) => true,
+            Ok(_) => {
+                tracing::warn!(%agent_id, reachable, "agent reachability changed");
+                true
+            }
             Err(error) => {
                 tracing::warn!(%agent_id, %error, "failed to record agent reachability");
                 false

@@ -247,6 +247,7 @@ impl<'a> Reader<'a> {
             DeValue::String(text) => format!("{:?}", text.as_ref()),
             DeValue::Integer(number) => number.as_str().to_string(),
             DeValue::Boolean(on) => on.to_string(),
+            DeValue::Array(_) => "an array".into(),
             other => format!("a {}", other.type_str()),
         };
         // An invalid token may still contain most of the secret, so redact it.

@@ -254,3 +254,11 @@ fn only_the_certificates_of_a_pem_text_are_kept() {
         assert!(ca_certificates(bad).is_err(), "{bad}");
     }
 }
+
+#[test]
+fn a_value_of_the_wrong_type_is_described_with_the_right_article() {
+    for (value, described) in [("[1]", "is an array;"), ("1.5", "is a float;")] {
+        let (_, warnings) = parse(&format!("hostname = {value}"));
+        assert!(warnings.iter().any(|warning| warning.contains(described)), "{warnings:?}");
+    }
+}
