@@ -3,11 +3,20 @@
 mod error;
 mod https;
 mod login;
+pub mod marathon;
+mod marathon_api;
+mod native_api;
+mod paths;
+mod response;
 mod validation;
 
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};
 pub use login::{Login, Logins, fingerprint};
+pub use paths::encode;
+#[cfg(test)]
+pub use response::fixture;
+pub use response::{ApiResponse, ApiResult};
 
 use anyhow::Result;
 use base64::Engine;
@@ -270,36 +279,20 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        body: Option<&[u8]>,
+        body: Option<&Value>,
     ) -> Result<Value, ClientError> {
-        self.exchange(method, path, body.unwrap_or_default()).await.map(|(_, value)| value)
+        self.exchange(method, path, body).await.map(|(_, value)| value)
     }
 
-    /// Sends a body with the given content type and returns the JSON response.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub async fn send(
+    /// Like [`Client::call`], but also returns the response headers.
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
-        content_type: &str,
-        body: &[u8],
-    ) -> Result<Value, ClientError> {
-        self.request_json(method, path, content_type, body).await.map(|(_, value)| value)
-    }
-
-    /// Sends JSON and returns the response headers and JSON body.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub async fn exchange(
-        &self,
-        method: Method,
-        path: &str,
-        body: &[u8],
+        body: Option<&Value>,
     ) -> Result<(HeaderMap, Value), ClientError> {
-        self.request_json(method, path, "application/json", body).await
+        let body = body.map(Value::to_string).unwrap_or_default();
+        self.request_json(method, path, "application/json", body.as_bytes()).await
     }
 
     async fn request_json(
@@ -328,6 +321,7 @@ impl Client {
         }
     }
 
+    /// Returns the untyped JSON at a path.
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.call(Method::GET, path, None).await
     }

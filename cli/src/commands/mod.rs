@@ -1,53 +1,22 @@
 //! Client commands. Each sends API requests and prints a short result, or JSON with `--json`.
 
 mod access;
+mod args;
 mod batch;
 pub mod cluster;
 mod data;
 mod deployment;
 mod diagnostics;
 mod os;
+mod terminal;
+mod wait;
 mod workloads;
 
-use crate::client::{Client, Target};
-use crate::config::{RUN_DIR, RUN_DIR_VARIABLE};
+pub use args::GlobalArgs;
+
+use crate::client::{Client, encode};
 use anyhow::Result;
-use clap::{Args, Subcommand};
-use serde_json::Value;
-use std::path::PathBuf;
-
-/// Global flags shared by all commands.
-#[derive(Args, Clone, Debug)]
-pub struct GlobalArgs {
-    /// API URL of any node [default: the local socket, then the latest login, then
-    /// http://127.0.0.1:8080]
-    #[arg(long, global = true, env = "BRAMBLE_URL", value_name = "URL")]
-    pub url: Option<String>,
-    /// Directory of the local node's socket [env: BRAMBLE_RUN_DIR] [default: /run/bramble]
-    // clap does not read the environment variable, because a node must know the value's origin.
-    #[arg(long, global = true, value_name = "DIR")]
-    pub run_dir: Option<PathBuf>,
-    /// Print JSON instead of a table
-    #[arg(long, global = true)]
-    pub json: bool,
-}
-
-impl GlobalArgs {
-    pub fn client(&self) -> Result<Client> {
-        Ok(Client::new(Target::choose(self.url.as_deref(), &self.run_dir())?))
-    }
-
-    /// Returns a client for the local node, if any, regardless of `--url`.
-    fn local_client(&self) -> Option<Client> {
-        let socket = Target::socket(&self.run_dir());
-        socket.map(Client::new)
-    }
-
-    fn run_dir(&self) -> PathBuf {
-        let named = || std::env::var_os(RUN_DIR_VARIABLE).map(PathBuf::from);
-        self.run_dir.clone().or_else(named).unwrap_or_else(|| RUN_DIR.into())
-    }
-}
+use clap::Subcommand;
 
 #[derive(Subcommand, Debug)]
 pub enum ClientCommand {
@@ -121,7 +90,7 @@ pub enum ClientCommand {
     ///
     /// Also shows what would have to change for it to be scheduled.
     #[command(after_help = "Examples:\n  bramble why web\n  bramble why nightly")]
-    Why(workloads::why::WhyArgs),
+    Why(diagnostics::why::WhyArgs),
     /// Remove an app, pod or group
     ///
     /// Persistent volume data is retained for 7 days.
@@ -278,7 +247,7 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         }
         ClientCommand::Promote(args) => deployment::rollouts::promote(client, global, args).await,
         ClientCommand::Withdraw(args) => deployment::rollouts::withdraw(client, global, args).await,
-        ClientCommand::Why(args) => workloads::why::run(client, global, args).await,
+        ClientCommand::Why(args) => diagnostics::why::run(client, global, args).await,
         ClientCommand::Rm(args) => workloads::apps::remove(client, global, args).await,
         ClientCommand::Load(args) => data::images::load(client, global, args).await,
         ClientCommand::Images(args) => data::images::run(client, global, args).await,
@@ -309,65 +278,5 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::RmNode(args) => cluster::members::remove(client, global, args).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,
         ClientCommand::Backup(args) => cluster::backup::run(client, global, args).await,
-    }
-}
-
-/// Parses a name argument. An empty name, typically from an unset shell variable, is rejected
-/// because it would address a different API resource.
-fn name(text: &str) -> Result<String, String> {
-    match text.trim() {
-        "" => Err("name or ID must not be empty".into()),
-        _ => Ok(text.into()),
-    }
-}
-
-/// Returns the API path of an app, such as `/v2/apps/a/b`.
-fn app_path(id: &str) -> String {
-    format!("/v2/apps/{}", encode(id.trim_matches('/')))
-}
-
-/// Percent-encodes the characters that are not allowed in a path or query. Slashes are preserved.
-fn encode(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
-                out.push(byte as char);
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
-}
-
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value.get(key).and_then(Value::as_str).unwrap_or_default()
-}
-
-fn number(value: &Value, key: &str) -> u64 {
-    value.get(key).and_then(Value::as_u64).unwrap_or_default()
-}
-
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
-    value.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_are_not_empty() {
-        assert_eq!(name("pi-1"), Ok("pi-1".into()));
-        for empty in ["", " ", "\t\n"] {
-            assert!(name(empty).is_err(), "{empty:?}");
-        }
-    }
-
-    #[test]
-    fn ids_become_paths() {
-        assert_eq!(app_path("/prod/web"), "/v2/apps/prod/web");
-        assert_eq!(app_path("hello"), "/v2/apps/hello");
-        assert_eq!(app_path("a b?"), "/v2/apps/a%20b%3F");
     }
 }

@@ -1,14 +1,12 @@
 //! `ca`: prints the CA certificate that clients must trust for HTTPS to apps.
 
 use crate::client::{Client, fingerprint};
-use crate::commands::GlobalArgs;
-use crate::output::{print, print_json};
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use anyhow::{Context, Result};
-use bramble_protocol::native::HttpsAuthority;
 use clap::Args;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct CaArgs {
@@ -18,16 +16,11 @@ pub struct CaArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: CaArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/https-authority").await.context(
+    let response = client.https_ca().await.context(
         "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
              the cluster has a user",
     )?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let ca: HttpsAuthority =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(ca) = global.print_or_parse(response)? else { return Ok(0) };
     match args.fingerprint {
         true => print(&format!("{}\n", fingerprint(&certificate_der(&ca.certificate)?)))?,
         false => print(&ca.certificate)?,

@@ -1,27 +1,20 @@
 //! `certificates`: lists the TLS certificates served for app hostnames.
 
 use crate::client::Client;
-use crate::commands::GlobalArgs;
-use crate::output::{print, print_json};
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use crate::table::Table;
-use anyhow::{Context, Result};
-use bramble_protocol::native::{HostCertificate, HostCertificates};
-use serde_json::Value;
+use anyhow::Result;
+use bramble_protocol::native::HostCertificate;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/certificates").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let response: HostCertificates =
-        serde_json::from_value(response).context("failed to parse the response")?;
-    if response.certificates.is_empty() {
+    let Some(list) = global.print_or_parse(client.certificates().await?)? else { return Ok(0) };
+    if list.certificates.is_empty() {
         print("No app has a hostname. Set one with the HAPROXY_0_VHOST label.\n")?;
         return Ok(0);
     }
     let mut table = Table::new(&["HOST", "SOURCE", "VALID UNTIL", "PROBLEM"]);
-    for certificate in response.certificates {
+    for certificate in list.certificates {
         let source = origin(&certificate);
         let until = certificate.valid_until.unwrap_or_else(|| "unreadable".into());
         table.row(vec![certificate.host, source, until, certificate.problem.unwrap_or_default()]);

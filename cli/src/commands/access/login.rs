@@ -4,15 +4,14 @@
 use crate::client::{
     Client, Login, Logins, Target, address, fetch_unverified_ca, fingerprint, is_fingerprint,
 };
-use crate::commands::GlobalArgs;
-use crate::commands::workloads::terminal::prompt_hidden;
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_hidden;
 use crate::output::print;
 use anyhow::{Context, Result, bail};
 use bramble_net::certificate_pem;
-use bramble_protocol::native::{NewToken, WhoAmI};
 use clap::Args;
-use http::Method;
 use nix::unistd::gethostname;
+use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 
@@ -83,27 +82,21 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         authority: certificate_pem(&ca),
     };
     let client = Client::with_password(login.clone(), &password);
-    let path = format!("/v1/bramble/whoami/tokens/{token_name}");
-    let body = format!(r#"{{"days": {DAYS}}}"#);
-    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    let token: NewToken =
-        serde_json::from_value(response).context("failed to parse the response")?;
-    login.token = token.token;
+    let response = client.create_token(None, &token_name, &json!({ "days": DAYS })).await?;
+    login.token = response.parse()?.token;
     let mut logins = Logins::read()?;
     if let Some(previous) = logins.at(&address) {
         // Revoke the previous token. If that fails, it expires eventually.
-        let path = format!("/v1/bramble/whoami/tokens/{}", previous.token_name);
         let client = Client::new(Target::Https(previous.clone().into()));
-        let _ = client.call(Method::DELETE, &path, None).await;
+        let _ = client.revoke_token(None, &previous.token_name).await;
     }
     logins.put(login.clone());
     logins.write()?;
     if !global.json {
-        let who = Client::new(Target::Https(login.into())).get("/v1/bramble/whoami").await?;
-        let who: WhoAmI = serde_json::from_value(who).context("failed to parse the response")?;
-        let who = who.user.unwrap_or(user);
+        let identity = Client::new(Target::Https(login.into())).whoami().await?.parse()?;
+        let user = identity.user.unwrap_or(user);
         print(&format!(
-            "{who} is logged in to https://{address} for {DAYS} days; try `bramble status`\n"
+            "{user} is logged in to https://{address} for {DAYS} days; try `bramble status`\n"
         ))?;
     }
     Ok(0)
@@ -118,9 +111,8 @@ pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     let Some(login) = known.cloned() else { bail!("no matching login") };
     logins.logins.retain(|other| *other != login);
     logins.write()?;
-    let path = format!("/v1/bramble/whoami/tokens/{}", login.token_name);
-    let address = login.address.clone();
-    let removed = Client::new(Target::Https(login.into())).call(Method::DELETE, &path, None).await;
+    let (address, token_name) = (login.address.clone(), login.token_name.clone());
+    let removed = Client::new(Target::Https(login.into())).revoke_token(None, &token_name).await;
     removed.with_context(|| {
         format!("removed the local login, but failed to revoke its token at {address}")
     })?;

@@ -2,16 +2,13 @@
 //! command line, where every user of the host could see them.
 
 use crate::client::Client;
-use crate::commands::workloads::terminal::prompt_hidden;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{print, print_json};
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_hidden;
+use crate::output::print;
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::Value;
 use std::io::{IsTerminal, Read, stdin};
 use std::path::{Path, PathBuf};
 
@@ -62,17 +59,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SecretArgs) -> Resu
     }
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/bramble/secrets/{}", encode(name.trim_start_matches('/')))
-}
-
 async fn put(client: &Client, global: &GlobalArgs, args: PutArgs) -> Result<u8> {
     let value = value(&args.name, args.file.as_deref()).await?;
-    let content_type = "application/octet-stream";
-    let response =
-        client.send(Method::PUT, &path(&args.name), content_type, value.expose()).await?;
-    let view = print_or_parse(global, response)?;
-    if let Some(view) = view {
+    let response = client.put_secret(&args.name, value.expose()).await?;
+    if let Some(view) = global.print_or_parse(response)? {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {
             let apps = view.apps.join(", ");
@@ -117,13 +107,7 @@ fn read_bounded(from: impl Read) -> Result<Vec<u8>> {
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/secrets").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let all: Secrets =
-        serde_json::from_value(response).context("failed to parse the secret list")?;
+    let Some(all) = global.print_or_parse(client.secrets().await?)? else { return Ok(0) };
     let mut table = Table::new(&["NAME", "VERSION", "CHANGED", "APPS"]);
     for view in all.secrets {
         let jobs = view.jobs.iter().map(|job| format!("job:{job}"));
@@ -136,9 +120,8 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
 }
 
 async fn remove(client: &Client, global: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
-    let path = path(&args.name) + if args.force { "?force=true" } else { "" };
-    let response = client.call(Method::DELETE, &path, None).await?;
-    if let Some(view) = print_or_parse(global, response)? {
+    let response = client.remove_secret(&args.name, args.force).await?;
+    if let Some(view) = global.print_or_parse(response)? {
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
@@ -157,24 +140,9 @@ async fn remove(client: &Client, global: &GlobalArgs, args: &RemoveArgs) -> Resu
     Ok(0)
 }
 
-/// Prints the response with `--json`; otherwise returns it for text output.
-fn print_or_parse(global: &GlobalArgs, response: Value) -> Result<Option<SecretView>> {
-    if global.json {
-        print_json(&response)?;
-        return Ok(None);
-    }
-    Ok(Some(serde_json::from_value(response).context("failed to parse the response")?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_become_paths() {
-        assert_eq!(path("/prod/db"), "/v1/bramble/secrets/prod/db");
-        assert_eq!(path("a b"), "/v1/bramble/secrets/a%20b");
-    }
 
     #[tokio::test]
     async fn values_are_read_whole_and_bounded() {

@@ -1,17 +1,16 @@
 //! `user`: manages API users, passwords and tokens. Passwords are typed or piped, never passed on
 //! the command line, where every user of the host could see them.
 
-use crate::client::Client;
-use crate::commands::workloads::terminal::prompt_hidden;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{note, print, print_json};
+use crate::client::{ApiResponse, Client};
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_hidden;
+use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{GroupId, Role, is_user_name};
-use bramble_protocol::native::{NewToken, UserView, Users, WhoAmI};
+use bramble_protocol::native::{UserView, Users, WhoAmI};
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
-use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal, Read, stdin};
@@ -112,42 +111,32 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result
         UserCommand::Ls => list(client, global).await,
         UserCommand::Passwd(args) => passwd(client, global, args.name).await,
         UserCommand::Rm(args) => {
-            client.call(Method::DELETE, &path(&args.name), None).await?;
+            client.remove_user(&args.name).await?;
             done(global, &format!("removed user {}\n", args.name))
         }
         UserCommand::Token(args) => token(client, global, args).await,
         UserCommand::RmToken(args) => {
-            let path = token_path(client, &args.user, &args.name).await?;
-            client.call(Method::DELETE, &path, None).await?;
+            let owner = token_owner(client, &args.user).await?;
+            client.revoke_token(owner, &args.name).await?;
             done(global, &format!("revoked token {} of user {}\n", args.name, args.user))
         }
     }
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/bramble/users/{}", encode(name))
-}
-
-async fn whoami(client: &Client) -> Result<WhoAmI> {
-    serde_json::from_value(client.get("/v1/bramble/whoami").await?)
-        .context("failed to parse the response")
-}
-
-/// Returns the API path of a token. A user's own tokens are under `whoami`, which does not require
-/// the admin role.
-async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> {
-    let is_self = whoami(client).await?.user.as_deref() == Some(user);
-    let owner = if is_self { "/v1/bramble/whoami".into() } else { path(user) };
-    Ok(format!("{owner}/tokens/{}", encode(token)))
+/// Returns the owner to name in a token request, or `None` for the caller's own tokens, which do
+/// not require the admin role.
+async fn token_owner<'a>(client: &Client, user: &'a str) -> Result<Option<&'a str>> {
+    let is_self = client.whoami().await?.parse()?.user.as_deref() == Some(user);
+    Ok((!is_self).then_some(user))
 }
 
 /// Returns the users that the caller is allowed to see.
-async fn users(client: &Client) -> Result<Value> {
-    let WhoAmI { user, rights } = whoami(client).await?;
+async fn users(client: &Client) -> Result<ApiResponse<Users>> {
+    let WhoAmI { user, rights } = client.whoami().await?.parse()?;
     if user.is_none() || rights.get(&GroupId::root()) == Some(&Role::Admin) {
-        return Ok(client.get("/v1/bramble/users").await?);
+        return Ok(client.users().await?);
     }
-    Ok(json!({ "users": [client.get("/v1/bramble/whoami/tokens").await?] }))
+    Ok(client.own_user().await?)
 }
 
 fn done(global: &GlobalArgs, text: &str) -> Result<u8> {
@@ -177,20 +166,14 @@ async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> 
     } else if !known {
         change["password"] = password(&args.name).await?.into();
     }
-    let body = serde_json::to_vec(&change)?;
-    let response = client.call(Method::PUT, &path(&args.name), Some(&body)).await?;
-    if global.json {
-        print_json(&response)?;
+    let Some(user) = global.print_or_parse(client.put_user(&args.name, &change).await?)? else {
         return Ok(0);
-    }
-    let user: UserView =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    };
     done(global, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
 }
 
 async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
-    let users = users(client).await?;
-    let users: Users = serde_json::from_value(users).context("failed to parse the user list")?;
+    let users = users(client).await?.parse()?;
     Ok(users.users.into_iter().find(|user| user.name == name))
 }
 
@@ -229,19 +212,19 @@ fn format_roles(user: &UserView) -> String {
 }
 
 async fn passwd(client: &Client, global: &GlobalArgs, name: Option<String>) -> Result<u8> {
-    let current_user = whoami(client).await?.user;
+    let current_user = client.whoami().await?.parse()?.user;
     let Some(name) = name.filter(|name| Some(name) != current_user.as_ref()) else {
         let Some(current_user) = current_user else { bail!("not logged in; specify a user name") };
         let mut change = json!({ "password": password(&current_user).await? });
         change["currentPassword"] = current_password().await?.into();
-        client.call(Method::PUT, "/v1/bramble/whoami", Some(&serde_json::to_vec(&change)?)).await?;
+        client.update_own_user(&change).await?;
         return done(global, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
         bail!("user '{name}' does not exist. Create it with `bramble user add`");
     }
-    let body = serde_json::to_vec(&json!({ "password": password(&name).await? }))?;
-    client.call(Method::PUT, &path(&name), Some(&body)).await?;
+    let change = json!({ "password": password(&name).await? });
+    client.put_user(&name, &change).await?;
     done(global, &format!("changed the password of {name}\n"))
 }
 
@@ -281,26 +264,21 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
             args.name
         );
     }
-    let path = token_path(client, &args.user, &args.name).await?;
+    let owner = token_owner(client, &args.user).await?;
     let mut body = json!({ "days": args.days });
     if args.confirm_password {
         body["currentPassword"] = current_password().await?.into();
     }
-    let response = client.call(Method::PUT, &path, Some(&serde_json::to_vec(&body)?)).await?;
+    let response = client.create_token(owner, &args.name, &body).await?;
     let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
-    if let Some(end) = response["expiresAt"].as_str()
-        && lifetime.is_none_or(|lifetime| expires_sooner(end, lifetime))
+    if let Some(end) = response.parse().ok().and_then(|token| token.expires_at)
+        && lifetime.is_none_or(|lifetime| expires_sooner(&end, lifetime))
     {
         note!(
             "note: the token expires with your login, at {end}. Use --confirm-password to avoid that"
         );
     }
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let token: NewToken =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }
@@ -312,12 +290,7 @@ fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response = users(client).await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let all: Users = serde_json::from_value(response).context("failed to parse the user list")?;
+    let Some(all) = global.print_or_parse(users(client).await?)? else { return Ok(0) };
     let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
     for user in &all.users {
         let tokens = user.tokens.iter().map(|token| match &token.expires_at {

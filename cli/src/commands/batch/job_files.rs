@@ -1,55 +1,52 @@
 //! Deploys the jobs in a file, parents first. Deploys nothing if any job is invalid.
 
-use super::runs;
 use crate::client::Client;
-use crate::commands::{GlobalArgs, text};
+use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::chronos::string_list;
-use http::Method;
+use bramble_protocol::native::JobSummary;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Creates or replaces jobs. Each job starts when it is due.
 pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Result<u8> {
-    let put = async |job: &Value, query: &str| {
-        let name = text(job, "name");
-        let (path, body) = (runs::path(name) + query, job.to_string());
-        let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await;
-        response.with_context(|| format!("job {name}"))
-    };
+    let context = |job: &Value| format!("job {}", name_of(job));
     let mut ordered: Vec<&Value> = jobs.iter().collect();
     if jobs.len() > 1 {
         for job in jobs {
-            put(job, "?dryRun=true").await?;
+            client.validate_job(name_of(job), job).await.with_context(|| context(job))?;
         }
-        let known = client.get("/v1/bramble/jobs").await?;
-        ordered = in_order(jobs, known.as_array().context("failed to parse the job list")?)?;
+        let known = client.jobs().await?.with_subject("job list").parse()?;
+        ordered = in_order(jobs, &known)?;
     }
     for job in ordered {
-        let response = put(job, "").await?;
-        if !text(&response, "schedule").is_empty()
-            && response["next"].is_null()
-            && response["disabled"] != true
-        {
+        let response = client.put_job(name_of(job), job).await.with_context(|| context(job))?;
+        let saved = response.parse().unwrap_or_default();
+        if !saved.schedule.is_empty() && saved.next.is_none() && !saved.disabled {
             note!(
                 "warning: job {} has no scheduled runs left and only runs on demand",
-                text(job, "name")
+                name_of(job)
             );
         }
         match global.json {
-            true => print_json(&response)?,
-            false => print(&format!("job {}\n", text(job, "name")))?,
+            true => print_json(&response.json)?,
+            false => print(&format!("job {}\n", name_of(job)))?,
         }
     }
     Ok(0)
 }
 
+fn name_of(job: &Value) -> &str {
+    job["name"].as_str().unwrap_or_default()
+}
+
 /// Sorts jobs after their dependencies, including indirect ones through the cluster's `known` jobs.
-fn in_order<'a>(jobs: &'a [Value], known: &[Value]) -> Result<Vec<&'a Value>> {
+fn in_order<'a>(jobs: &'a [Value], known: &[JobSummary]) -> Result<Vec<&'a Value>> {
     let parents = |job: &Value| job.get("parents").and_then(string_list).unwrap_or_default();
+    let known = known.iter().map(|job| (job.name.as_str(), job.parents.clone()));
     let mut pending: BTreeMap<&str, Vec<String>> =
-        known.iter().chain(jobs).map(|job| (text(job, "name"), parents(job))).collect();
+        known.chain(jobs.iter().map(|job| (name_of(job), parents(job)))).collect();
     for (name, parents) in &pending {
         if let Some(parent) = parents.iter().find(|parent| !pending.contains_key(parent.as_str())) {
             bail!("job {name}: /parents: unknown job {parent}");
@@ -72,7 +69,7 @@ fn in_order<'a>(jobs: &'a [Value], known: &[Value]) -> Result<Vec<&'a Value>> {
         bail!("/parents: a dependency cycle blocks these jobs: {names}; remove a parent");
     }
     let mut ordered: Vec<&Value> = jobs.iter().collect();
-    ordered.sort_by_key(|job| depths.get(text(job, "name")));
+    ordered.sort_by_key(|job| depths.get(name_of(job)));
     Ok(ordered)
 }
 
@@ -84,7 +81,12 @@ mod tests {
     #[test]
     fn the_jobs_of_the_cluster_count_for_order_and_cycles() {
         let job = |name: &str, parents: &[&str]| json!({"name": name, "parents": parents});
-        let known = [job("a", &[]), job("b", &["a"]), job("c", &["b"])];
+        let summary = |name: &str, parents: &[&str]| JobSummary {
+            name: name.into(),
+            parents: parents.iter().map(ToString::to_string).collect(),
+            ..JobSummary::default()
+        };
+        let known = [summary("a", &[]), summary("b", &["a"]), summary("c", &["b"])];
         let reordered = [job("a", &["c"]), job("b", &[])];
         assert_eq!(in_order(&reordered, &known).unwrap(), [&reordered[1], &reordered[0]]);
         let refused = |job| in_order(&[job], &known).unwrap_err().to_string();

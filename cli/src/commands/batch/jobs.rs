@@ -2,15 +2,15 @@
 
 use super::runs;
 use crate::client::Client;
+use crate::commands::args::GlobalArgs;
 use crate::commands::workloads::logs;
-use crate::commands::{GlobalArgs, encode};
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{JobDetails, JobSummary, RunStarted, RunView};
+use bramble_protocol::native::{JobDetails, JobSummary, RunView};
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of characters of a command shown in the job list.
@@ -29,7 +29,7 @@ pub enum JobCommand {
     ///
     /// Exits with the job's exit code.
     Run {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
         /// Do not wait for the run to finish
         #[arg(short, long)]
@@ -40,7 +40,7 @@ pub enum JobCommand {
     },
     /// List a job's runs, newest first
     History {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
         /// Only show runs whose state, node, message or time contains this text
         #[arg(value_name = "WORD")]
@@ -48,7 +48,7 @@ pub enum JobCommand {
     },
     /// Print the output of a job's latest run
     Logs {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
         /// Show an earlier run, by ID or by its number in the history
         #[arg(long, value_name = "RUN")]
@@ -62,38 +62,36 @@ pub enum JobCommand {
     },
     /// Print a job's definition in the format that `deploy` accepts
     Show {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
     },
     /// Disable a job
     ///
     /// The job is no longer started by its schedule or its parents. A run in progress continues.
     Disable {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
     },
     /// Enable a disabled job
     Enable {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
     },
     /// Kill a job's active runs
     Kill {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
     },
     /// Remove a job and kill its active runs
     Rm {
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         job: String,
     },
 }
 
 /// Runs `bramble jobs`.
 pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Result<u8> {
-    let response = client.get("/v1/bramble/jobs").await?;
-    let jobs: Vec<JobSummary> =
-        serde_json::from_value(response.clone()).context("failed to parse the response")?;
+    let jobs = client.jobs().await?.parse()?;
     let shown = jobs.iter().filter(|job| args.all || !job.single);
     if global.json {
         print_json(&serde_json::to_value(shown.collect::<Vec<_>>())?)?;
@@ -117,11 +115,6 @@ pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Resul
 /// Joins arguments with shell quoting.
 fn quoted(arguments: &[String]) -> Result<String> {
     shlex::try_join(arguments.iter().map(String::as_str)).context("an argument contains a NUL byte")
-}
-
-async fn all(client: &Client) -> Result<Vec<JobSummary>> {
-    serde_json::from_value(client.get("/v1/bramble/jobs").await?)
-        .context("failed to parse the response")
 }
 
 fn format_trigger(job: &JobSummary) -> String {
@@ -176,14 +169,11 @@ fn until(time: &str) -> String {
 pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> Result<u8> {
     match command {
         JobCommand::Run { job, detach, arguments } => {
-            let path =
-                format!("{}/runs?arguments={}", runs::path(&job), encode(&quoted(&arguments)?));
-            let response = client.call(Method::POST, &path, None).await?;
+            let response = client.start_run(&job, &quoted(&arguments)?).await?;
             if global.json {
-                print_json(&response)?;
+                print_json(&response.json)?;
             }
-            let started: RunStarted =
-                serde_json::from_value(response).context("failed to parse the response")?;
+            let started = response.parse()?;
             if detach {
                 if !global.json {
                     print(&format!(
@@ -203,26 +193,26 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> R
             // Check that the job exists first, because the Chronos endpoint reports an unknown job
             // as a bad request.
             runs::details(client, &job).await?;
-            print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
+            print_json(&client.job_definition(&job).await?.json)?;
             Ok(0)
         }
         JobCommand::Disable { job } => set_disabled(client, global, &job, true).await,
         JobCommand::Enable { job } => set_disabled(client, global, &job, false).await,
         JobCommand::Kill { job } => {
-            client.call(Method::DELETE, &format!("{}/runs", runs::path(&job)), None).await?;
+            client.kill_runs(&job).await?;
             print("killed\n")?;
             Ok(0)
         }
         JobCommand::Rm { job } => {
-            let before = all(client).await?;
-            client.call(Method::DELETE, &runs::path(&job), None).await?;
+            let before = client.jobs().await?.parse()?;
+            client.remove_job(&job).await?;
             print("removed\n")?;
             let was_dependent = |other: &&JobSummary| {
                 before.iter().any(|candidate| {
                     candidate.name == other.name && candidate.parents.contains(&job)
                 })
             };
-            for other in all(client).await?.iter().filter(was_dependent) {
+            for other in client.jobs().await?.parse()?.iter().filter(was_dependent) {
                 print(&format!(
                     "{} depended on this job and now starts {}\n",
                     other.name,
@@ -240,10 +230,9 @@ async fn set_disabled(
     job: &str,
     disabled: bool,
 ) -> Result<u8> {
-    let body = format!(r#"{{"disabled": {disabled}}}"#);
-    let response = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
+    let response = client.set_job_disabled(job, disabled).await?;
     match global.json {
-        true => print_json(&response)?,
+        true => print_json(&response.json)?,
         false => print(if disabled { "disabled\n" } else { "enabled\n" })?,
     }
     Ok(0)
@@ -313,14 +302,12 @@ async fn history(
 
 /// Prints a job's scheduling status. Returns `false` if the job does not exist.
 pub(crate) async fn explain(client: &Client, global: &GlobalArgs, job: &str) -> Result<bool> {
-    let response = match client.get(&runs::path(job)).await {
+    let response = match client.job(job).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
         response => response?,
     };
-    if global.json {
-        print_json(&response)?;
-    } else {
-        print(&why(&serde_json::from_value(response).context("failed to parse the response")?))?;
+    if let Some(details) = global.print_or_parse(response)? {
+        print(&why(&details))?;
     }
     Ok(true)
 }

@@ -1,15 +1,12 @@
 //! `agents`: lists agents, and sets their attributes (for constraints) and roles (which apps may
 //! use them).
 
-use crate::client::Client;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{print, print_json};
+use crate::client::{ApiResponse, Client};
+use crate::commands::args::GlobalArgs;
 use crate::table::Table;
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use bramble_protocol::native::{AgentPatch, AgentView};
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct AgentsArgs {
@@ -37,7 +34,7 @@ enum AgentsCommand {
 #[derive(Args, Debug)]
 struct SetArgs {
     /// Agent name, ID or ID prefix
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     agent: String,
     /// Attributes to set, as NAME=VALUE
     #[arg(value_parser = attribute)]
@@ -50,7 +47,7 @@ struct SetArgs {
 #[derive(Args, Debug)]
 struct UnsetArgs {
     /// Agent name, ID or ID prefix
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     agent: String,
     /// Names of the attributes to remove
     attributes: Vec<String>,
@@ -62,7 +59,7 @@ struct UnsetArgs {
 #[derive(Args, Debug)]
 struct DevicesArgs {
     /// Agent name, ID or ID prefix [default: all agents]
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     agent: Option<String>,
 }
 
@@ -91,30 +88,19 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: AgentsArgs) -> Resu
     if patch == AgentPatch::default() {
         bail!("nothing to change: specify attributes or roles");
     }
-    let path = format!("/v1/bramble/agents/{}", encode(&agent));
-    let body = serde_json::to_vec(&patch).context("failed to encode the request")?;
-    let response = client.call(Method::PATCH, &path, Some(&body)).await?;
-    show(global, Value::Array(vec![response]))
+    show(global, client.update_agent(&agent, &patch).await?.into_list())
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    show(global, client.get("/v1/bramble/agents").await?)
+    show(global, client.agents().await?)
 }
 
 async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) -> Result<u8> {
     let response = match agent {
-        None => client.get("/v1/bramble/agents").await?,
-        Some(agent) => {
-            let path = format!("/v1/bramble/agents/{}", encode(&agent));
-            Value::Array(vec![client.get(&path).await?])
-        }
+        None => client.agents().await?,
+        Some(agent) => client.agent(&agent).await?.into_list(),
     };
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let agents: Vec<AgentView> =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
     let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
     for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
         let (first, aliases) =
@@ -126,18 +112,13 @@ async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) ->
     Ok(0)
 }
 
-fn show(global: &GlobalArgs, response: Value) -> Result<u8> {
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let agents: Vec<AgentView> =
-        serde_json::from_value(response).context("failed to parse the response")?;
-    print(&render(&agents))?;
+fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8> {
+    let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
+    table(&agents).print()?;
     Ok(0)
 }
 
-fn render(agents: &[AgentView]) -> String {
+fn table(agents: &[AgentView]) -> Table {
     let head = [
         "AGENT",
         "ID",
@@ -167,7 +148,7 @@ fn render(agents: &[AgentView]) -> String {
             attributes.join(" "),
         ]);
     }
-    table.sorted().render()
+    table.sorted()
 }
 
 fn temperature(agent: &AgentView) -> String {
@@ -230,7 +211,7 @@ mod tests {
             let drain = drain.map(str::to_string);
             assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);
         }
-        let text = render(&[agent]);
+        let text = table(&[agent]).render();
         let row = text.lines().nth(1).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();
         let rest = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];

@@ -2,7 +2,7 @@
 
 use super::passphrase;
 use crate::client::{Client, full_body, response_error};
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_host::write_private;

@@ -1,21 +1,19 @@
 //! `drain` and `undrain`: migrate tasks off a node for maintenance, and resume scheduling on it.
 
-use crate::client::{Client, ClientError};
-use crate::commands::deployment::deploy::POLL_INTERVAL_MS;
-use crate::commands::{GlobalArgs, encode};
+use crate::client::{ApiResponse, Client, ClientError};
+use crate::commands::args::GlobalArgs;
+use crate::commands::wait::POLL_INTERVAL_MS;
 use crate::output::{print, print_json};
 use crate::table::Table;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_protocol::native::{DrainTask, DrainView};
 use clap::Args;
-use http::Method;
-use serde_json::Value;
 use std::time::{Duration, Instant};
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
     /// Agent name, ID or ID prefix
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     agent: String,
     /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
     #[arg(long)]
@@ -28,21 +26,19 @@ pub struct DrainArgs {
 #[derive(Args, Debug)]
 pub struct UndrainArgs {
     /// Agent name, ID or ID prefix
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     agent: String,
 }
 
 pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Result<u8> {
-    let path = path(&args.agent);
-    let response = client.call(Method::POST, &path, None).await?;
+    let mut response = client.drain(&args.agent).await?;
     if !args.wait {
         return show(global, response);
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let mut last_progress = String::new();
-    let mut response = response;
     loop {
-        let view = read(response.clone())?;
+        let view = response.parse()?;
         let progress = progress(&view);
         if progress != last_progress && !global.json {
             print(&progress)?;
@@ -56,32 +52,21 @@ pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Res
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
-        response = client.get(&path).await?;
+        response = client.drain_status(&args.agent).await?;
     }
     if global.json {
-        print_json(&response)?;
+        print_json(&response.json)?;
     }
     Ok(0)
 }
 
 pub async fn undrain(client: &Client, global: &GlobalArgs, args: UndrainArgs) -> Result<u8> {
-    let response = client.call(Method::DELETE, &path(&args.agent), None).await?;
-    show(global, response)
+    show(global, client.undrain(&args.agent).await?)
 }
 
-fn path(agent: &str) -> String {
-    format!("/v1/bramble/agents/{}/drain", encode(agent))
-}
-
-fn read(response: Value) -> Result<DrainView> {
-    serde_json::from_value(response).context("failed to parse the response")
-}
-
-fn show(global: &GlobalArgs, response: Value) -> Result<u8> {
-    if global.json {
-        print_json(&response)?;
-    } else {
-        print(&render(&read(response)?))?;
+fn show(global: &GlobalArgs, response: ApiResponse<DrainView>) -> Result<u8> {
+    if let Some(view) = global.print_or_parse(response)? {
+        print(&render(&view))?;
     }
     Ok(0)
 }

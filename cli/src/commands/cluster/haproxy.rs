@@ -1,11 +1,11 @@
 //! `haproxy`: generates a configuration for an external HAProxy.
 
 use crate::client::Client;
-use crate::commands::GlobalArgs;
+use crate::client::marathon::TaskList;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_best_effort};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Error, Result, bail};
 use clap::Args;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
@@ -62,13 +62,13 @@ pub struct HaproxyArgs {
 
 pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u8> {
     if !args.watch {
-        print(&configuration(&client.get("/v2/tasks").await?))?;
+        print(&configuration(&client.tasks().await?.parse()?))?;
         return Ok(0);
     }
     let mut written = fs::read_to_string(&args.file).ok();
     let mut error_reported = false;
     loop {
-        match client.get("/v2/tasks").await {
+        match client.tasks().await.map_err(Error::from).and_then(|response| response.parse()) {
             Ok(tasks) => {
                 error_reported = false;
                 let config = configuration(&tasks);
@@ -116,17 +116,14 @@ fn reload(command: &str) -> Result<()> {
 }
 
 /// Generates the configuration from a `GET /v2/tasks` response.
-fn configuration(response: &Value) -> String {
-    let mut apps: BTreeMap<(String, u64), Vec<String>> = BTreeMap::new();
-    for task in response["tasks"].as_array().into_iter().flatten() {
-        let name =
-            task["appId"].as_str().unwrap_or_default().trim_start_matches('/').replace('/', "_");
-        let host = task["host"].as_str().unwrap_or_default();
-        let numbers =
-            |key: &str| task[key].as_array().into_iter().flatten().filter_map(Value::as_u64);
-        for (service, port) in numbers("servicePorts").zip(numbers("ports")) {
+fn configuration(list: &TaskList) -> String {
+    let mut apps: BTreeMap<(String, u16), Vec<String>> = BTreeMap::new();
+    for task in &list.tasks {
+        let name = task.app_id.trim_start_matches('/').replace('/', "_");
+        let host = &task.host;
+        for (&service, port) in task.service_ports.iter().zip(&task.ports) {
             let servers = apps.entry((name.clone(), service)).or_default();
-            if task["state"] == "TASK_RUNNING" && !host.is_empty() {
+            if task.state == "TASK_RUNNING" && !host.is_empty() {
                 servers.push(format!("{host}:{port}"));
             }
         }
@@ -148,6 +145,7 @@ fn configuration(response: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
     use serde_json::json;
 
     #[test]
@@ -158,7 +156,7 @@ mod tests {
         };
         let running = "TASK_RUNNING";
         let tasks = [task("pi-2", running), task("pi-1", running), task("pi-3", "TASK_STAGING")];
-        let text = configuration(&json!({ "tasks": tasks }));
+        let text = configuration(&fixture(json!({ "tasks": tasks })));
         let section = "\
 listen prod_web-443
   bind 0.0.0.0:443

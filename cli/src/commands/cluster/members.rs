@@ -1,15 +1,13 @@
 //! `masters`, `rm-node` and `token`: manage cluster membership and the join token.
 
 use crate::client::Client;
+use crate::commands::args::GlobalArgs;
 use crate::commands::data::volumes;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{note, print, print_json};
+use crate::output::{note, print};
 use crate::table::{Table, age};
-use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{MasterView, RemovedNode, Token};
+use anyhow::{Result, bail};
+use bramble_protocol::native::{MasterView, RemovedNode};
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::Value;
 use std::io::{IsTerminal, Write};
 
 /// Number of ID characters shown, which is enough to identify a node.
@@ -18,7 +16,7 @@ const ID_CHARS: usize = 12;
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
     /// Node name, ID or ID prefix
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     node: String,
     /// Do not prompt for confirmation
     #[arg(long)]
@@ -38,18 +36,13 @@ enum TokenCommand {
 }
 
 pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/masters").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let masters: Vec<MasterView> =
-        serde_json::from_value(response).context("failed to parse the master list")?;
-    print(&render_masters(&masters))?;
+    let Some(masters) = global.print_or_parse(client.masters().await?)? else { return Ok(0) };
+    masters_table(&masters).print()?;
+    print(&duplicate_name_notes(&masters))?;
     Ok(0)
 }
 
-fn render_masters(masters: &[MasterView]) -> String {
+fn masters_table(masters: &[MasterView]) -> Table {
     let head = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
     let mut table = Table::new(&head);
     for master in masters {
@@ -68,7 +61,11 @@ fn render_masters(masters: &[MasterView]) -> String {
             master.addresses.join(" "),
         ]);
     }
-    let mut text = table.sorted().render();
+    table.sorted()
+}
+
+fn duplicate_name_notes(masters: &[MasterView]) -> String {
+    let mut text = String::new();
     for master in masters.iter().filter(|master| !master.same_name.is_empty()) {
         let short_id: String = master.id.chars().take(ID_CHARS).collect();
         text.push_str(&format!(
@@ -93,14 +90,9 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     if !args.yes && !confirm(&args.node)? {
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
-    let path = format!("/v1/bramble/nodes/{}", encode(&args.node));
-    let response = client.call(Method::DELETE, &path, None).await?;
-    if global.json {
-        print_json(&response)?;
+    let Some(removed) = global.print_or_parse(client.remove_node(&args.node).await?)? else {
         return Ok(0);
-    }
-    let removed: RemovedNode =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    };
     print(&render_removal(&removed))?;
     Ok(0)
 }
@@ -140,17 +132,11 @@ fn confirm(node: &str) -> Result<bool> {
 }
 
 pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
-    let response: Value = match args.command {
-        None => client.get("/v1/bramble/token").await?,
-        Some(TokenCommand::Rotate) => {
-            client.call(Method::POST, "/v1/bramble/token/rotate", None).await?
-        }
+    let response = match args.command {
+        None => client.join_token().await?,
+        Some(TokenCommand::Rotate) => client.rotate_join_token().await?,
     };
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let token: Token = serde_json::from_value(response).context("failed to parse the token")?;
+    let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }
@@ -172,8 +158,8 @@ mod tests {
             addresses: vec!["10.0.0.1:7443".into()],
             same_name: if answers { vec![] } else { vec!["other".into()] },
         };
-        let text =
-            render_masters(&[view("0123456789abcdef", true), view("fedcba9876543210", false)]);
+        let masters = [view("0123456789abcdef", true), view("fedcba9876543210", false)];
+        let text = masters_table(&masters).render() + &duplicate_name_notes(&masters);
         let row = |n: usize| text.lines().nth(n).expect("a row").split_whitespace();
         let first: Vec<&str> = row(1).collect();
         assert_eq!(first, ["pi-1", "0123456789ab", "voter", "yes", "now", "0", "10.0.0.1:7443"]);

@@ -1,10 +1,10 @@
 //! `nodes`: lists masters and agents in a single table.
 
 use crate::client::Client;
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::print_json;
 use crate::table::Table;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_protocol::native::{AgentView, MasterView};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -49,10 +49,8 @@ impl Node {
 
 /// Returns all nodes, sorted by name.
 pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
-    let masters: Vec<MasterView> = serde_json::from_value(client.get("/v1/bramble/masters").await?)
-        .context("failed to parse the master list")?;
-    let agents: Vec<AgentView> = serde_json::from_value(client.get("/v1/bramble/agents").await?)
-        .context("failed to parse the agent list")?;
+    let masters = client.masters().await?.parse()?;
+    let agents = client.agents().await?.with_subject("agent list").parse()?;
     let mut nodes = BTreeMap::new();
     for master in masters {
         let (id, name) = (master.id.clone(), master.name.clone());

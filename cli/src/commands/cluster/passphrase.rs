@@ -1,6 +1,6 @@
 //! Reads a passphrase from a file, or from the terminal with echo disabled.
 
-use crate::commands::workloads::terminal::prompt_hidden;
+use crate::commands::terminal::prompt_hidden;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::secret::Secret;
 use std::io::{IsTerminal, Read, stdin};

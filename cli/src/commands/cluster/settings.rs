@@ -1,15 +1,12 @@
 //! `settings`: shows and changes cluster-wide settings.
 
 use crate::client::Client;
-use crate::commands::GlobalArgs;
-use crate::output::{print, print_json};
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use clap::Args;
-use http::Method;
 use serde_json::Value;
-
-const PATH: &str = "/v1/bramble/settings";
 
 #[derive(Args, Debug)]
 pub struct SettingsArgs {
@@ -25,19 +22,14 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
-    let settings = if args.changes.is_empty() {
-        client.get(PATH).await?
-    } else {
-        let body = args.changes.into_iter().collect::<Value>().to_string();
-        client.call(Method::PATCH, PATH, Some(body.as_bytes())).await?
+    let response = match args.changes.is_empty() {
+        true => client.settings().await?,
+        false => client.update_settings(&Value::from_iter(args.changes)).await?,
     };
-    if global.json {
-        print_json(&settings)?;
-        return Ok(0);
-    }
+    let Some(settings) = global.print_or_parse(response)? else { return Ok(0) };
     let mut table = Table::new(&["SETTING", "VALUE"]);
-    for (name, value) in settings.as_object().into_iter().flatten() {
-        table.row(vec![name.clone(), value.as_str().unwrap_or_default().into()]);
+    for (name, value) in settings {
+        table.row(vec![name, value.as_str().unwrap_or_default().into()]);
     }
     print(&table.render())?;
     Ok(0)

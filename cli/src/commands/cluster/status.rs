@@ -2,13 +2,13 @@
 
 use super::agents::{state, used};
 use crate::client::Client;
-use crate::commands::deployment::rollouts;
-use crate::commands::{GlobalArgs, list, number, text};
-use crate::output::{print, print_json};
+use crate::client::marathon::App;
+use crate::commands::args::GlobalArgs;
+use crate::commands::wait;
+use crate::output::print;
 use crate::table::{Table, age};
-use anyhow::{Context, Result};
-use bramble_protocol::native::{LocalNode, MasterView, Status};
-use serde_json::Value;
+use anyhow::Result;
+use bramble_protocol::native::{LocalNode, MasterView};
 
 /// Maximum number of apps listed; degraded apps come first.
 const APPS_SHOWN: usize = 15;
@@ -16,25 +16,20 @@ const APPS_SHOWN: usize = 15;
 const UNREACHABLE_AFTER_S: u64 = 5;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let mut response: Value = client.get("/v1/bramble/status").await?;
+    let mut response = client.status().await?;
     // The leader serves the status, so its fields about "this node" describe the leader.
-    let local = client.get("/v1/bramble/node").await.ok();
+    let local = client.local_node().await.ok();
     if let Some(LocalNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
-        local.and_then(|local| serde_json::from_value(local).ok())
-        && response.is_object()
+        local.and_then(|local| local.parse().ok())
+        && response.json.is_object()
     {
-        response["node"] = name.into();
-        response["version"] = version.into();
-        response["uptimeSeconds"] = uptime.into();
+        response.json["node"] = name.into();
+        response.json["version"] = version.into();
+        response.json["uptimeSeconds"] = uptime.into();
     }
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let status: Status = serde_json::from_value(response).context("failed to parse the status")?;
-    let masters = client.get("/v1/bramble/masters").await.ok();
-    let masters = masters.and_then(|all| serde_json::from_value::<Vec<MasterView>>(all).ok());
-    let mut out = format!(
+    let Some(status) = global.print_or_parse(response)? else { return Ok(0) };
+    let masters = client.masters().await.ok().and_then(|response| response.parse().ok());
+    let mut summary = format!(
         "cluster  {}\nnode     {} (bramble {}, up {})\nleader   {}\n",
         status.cluster.as_deref().unwrap_or("not bootstrapped yet"),
         status.node,
@@ -43,9 +38,10 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         status.leader.as_deref().unwrap_or("none")
     );
     if let Some(masters) = masters {
-        out += &format!("masters  {}\n", masters.iter().map(master).collect::<Vec<_>>().join(", "));
+        summary +=
+            &format!("masters  {}\n", masters.iter().map(master).collect::<Vec<_>>().join(", "));
     }
-    out += &format!(
+    summary += &format!(
         "apps     {}, pods {}, tasks {}, deployments {}\n\n",
         status.apps, status.pods, status.tasks, status.deployments
     );
@@ -60,9 +56,9 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
             agent.tasks.to_string(),
         ]);
     }
-    out += &table.sorted().render();
-    if let Ok(apps) = client.get("/v2/apps?embed=apps.counts").await {
-        out += &render_apps(list(&apps, "apps"));
+    let mut out = String::new();
+    if let Ok(response) = client.apps_with_counts().await {
+        out += &render_apps(&response.parse().unwrap_or_default().apps);
     }
     if let Some(verdict) = &status.verdict {
         out += &format!("\n{verdict}\n");
@@ -75,7 +71,7 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         );
     }
     let waiting: Vec<String> =
-        rollouts::in_progress(client).await?.iter().flat_map(rollouts::promotion_prompts).collect();
+        client.rollouts().await?.parse()?.iter().flat_map(wait::promotion_prompts).collect();
     if !waiting.is_empty() {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }
@@ -88,6 +84,8 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
             out += &format!("  {}: {}\n    {}\n", alert.subject, alert.what, alert.remedy)
         });
     }
+    print(&summary)?;
+    table.sorted().print()?;
     print(&out)?;
     Ok(0)
 }
@@ -105,23 +103,23 @@ fn master(master: &MasterView) -> String {
 }
 
 /// Renders the app table, degraded apps first.
-fn render_apps(apps: &[Value]) -> String {
+fn render_apps(apps: &[App]) -> String {
     if apps.is_empty() {
         return String::new();
     }
-    let is_healthy = |app: &&Value| {
-        let running = number(app, "tasksRunning") >= number(app, "instances");
-        running && number(app, "tasksUnhealthy") == 0
+    let is_healthy = |app: &&App| {
+        let running = app.tasks_running >= app.instances;
+        running && app.tasks_unhealthy == 0
     };
-    let mut sorted: Vec<&Value> = apps.iter().collect();
+    let mut sorted: Vec<&App> = apps.iter().collect();
     sorted.sort_by_key(|app| is_healthy(app));
     let mut table = Table::new(&["APP", "RUNNING", "HEALTHY", "UNHEALTHY"]);
     for app in sorted.iter().take(APPS_SHOWN) {
         table.row(vec![
-            text(app, "id").to_string(),
-            format!("{}/{}", number(app, "tasksRunning"), number(app, "instances")),
-            number(app, "tasksHealthy").to_string(),
-            number(app, "tasksUnhealthy").to_string(),
+            app.id.clone(),
+            format!("{}/{}", app.tasks_running, app.instances),
+            app.tasks_healthy.to_string(),
+            app.tasks_unhealthy.to_string(),
         ]);
     }
     let more = match sorted.len().saturating_sub(APPS_SHOWN) {
@@ -134,15 +132,16 @@ fn render_apps(apps: &[Value]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn apps_with_trouble_come_first() {
-        let app = |id: &str, running: u32| {
-            json!({"id": id, "instances": 2, "tasksRunning": running, "tasksHealthy": 0,
-                "tasksUnhealthy": 0})
+        let app = |id: &str, tasks_running| App {
+            id: id.into(),
+            instances: 2,
+            tasks_running,
+            ..App::default()
         };
-        let mut apps: Vec<Value> = (0..20).map(|n| app(&format!("/a{n}"), 2)).collect();
+        let mut apps: Vec<App> = (0..20).map(|n| app(&format!("/a{n}"), 2)).collect();
         apps.push(app("/broken", 1));
         let text = render_apps(&apps);
         let lines: Vec<&str> = text.lines().collect();

@@ -1,7 +1,7 @@
 //! `load` and `images`: upload, list and remove container images.
 
-use crate::client::{Body, Client, response_error};
-use crate::commands::{GlobalArgs, encode};
+use crate::client::{Body, Client, encode, response_error};
+use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
@@ -13,8 +13,6 @@ use http::Method;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::Value;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
@@ -36,10 +34,10 @@ pub struct LoadArgs {
     /// Image archive (plain, gzip, zstd, bzip2 or xz). Use `-` for standard input
     file: PathBuf,
     /// Additional name and tag for the image
-    #[arg(long, value_name = "NAME[:TAG]", value_parser = crate::commands::name)]
+    #[arg(long, value_name = "NAME[:TAG]", value_parser = crate::commands::args::name)]
     name: Option<String>,
     /// Load onto this agent only (name or ID); other nodes fetch the image from it on demand
-    #[arg(long, value_parser = crate::commands::name)]
+    #[arg(long, value_parser = crate::commands::args::name)]
     agent: Option<String>,
 }
 
@@ -54,7 +52,7 @@ enum ImagesCommand {
     /// Remove an image from all nodes
     Rm {
         /// Image name, as shown by `bramble images` or used in an app
-        #[arg(value_parser = crate::commands::name)]
+        #[arg(value_parser = crate::commands::args::name)]
         name: String,
         /// Remove the image even if apps use it; their next tasks must pull it from a registry
         #[arg(long)]
@@ -188,20 +186,12 @@ pub(crate) async fn follow(
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
-    let path = match args.command {
+    let response = match args.command {
         None => return list(client, global).await,
-        Some(ImagesCommand::Rm { name, force }) => {
-            format!("/v1/bramble/images/{}?force={force}", encode(&name))
-        }
-        Some(ImagesCommand::Prune) => "/v1/bramble/images".into(),
+        Some(ImagesCommand::Rm { name, force }) => client.remove_image(&name, force).await?,
+        Some(ImagesCommand::Prune) => client.prune_images().await?,
     };
-    let response = client.call(Method::DELETE, &path, None).await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let removed: BTreeMap<String, Vec<String>> =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(removed) = global.print_or_parse(response)? else { return Ok(0) };
     if removed.is_empty() {
         print("no unused images\n")?;
     }
@@ -213,13 +203,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Resu
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/images").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let images: Vec<ImageView> =
-        serde_json::from_value(response).context("failed to parse the image list")?;
+    let Some(images) = global.print_or_parse(client.images().await?)? else { return Ok(0) };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
     for image in images {

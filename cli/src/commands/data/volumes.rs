@@ -1,14 +1,12 @@
 //! `volume`: lists and removes persistent volumes.
 
 use crate::client::Client;
-use crate::commands::{GlobalArgs, encode};
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::{Table, size};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_protocol::native::{VolumeState, VolumeView};
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Length of the date part of a timestamp.
@@ -44,33 +42,25 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Resu
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response: Value = client.get("/v1/bramble/volumes").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let volumes: Vec<VolumeView> =
-        serde_json::from_value(response).context("failed to parse the volume list")?;
-    print(&table(volumes))?;
+    let Some(volumes) = global.print_or_parse(client.volumes().await?)? else { return Ok(0) };
+    table(volumes).print()?;
     Ok(0)
 }
 
 /// Renders a table of the volumes on a node, given its name or ID prefix. Returns an empty string
 /// if the node has no volumes.
 pub(crate) async fn on_node(client: &Client, node: &str) -> Result<String> {
-    let response = client.get("/v1/bramble/volumes").await?;
-    let mut volumes: Vec<VolumeView> =
-        serde_json::from_value(response).context("failed to parse the volume list")?;
+    let mut volumes = client.volumes().await?.parse()?;
     let by_name = volumes.iter().any(|volume| volume.host == node);
     volumes.retain(|volume| {
         let is_on_node =
             if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
         is_on_node && volume.app.is_some()
     });
-    Ok(if volumes.is_empty() { String::new() } else { table(volumes) })
+    Ok(if volumes.is_empty() { String::new() } else { table(volumes).render() })
 }
 
-fn table(volumes: Vec<VolumeView>) -> String {
+fn table(volumes: Vec<VolumeView>) -> Table {
     let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED"]);
     for volume in volumes {
         let state = state_label(&volume);
@@ -83,7 +73,7 @@ fn table(volumes: Vec<VolumeView>) -> String {
             volume.used_bytes.map_or_else(|| "?".into(), size),
         ]);
     }
-    table.sorted().render()
+    table.sorted()
 }
 
 fn state_label(volume: &VolumeView) -> String {
@@ -101,9 +91,7 @@ fn state_label(volume: &VolumeView) -> String {
 /// Returns a notice about the volumes that are retained after an app is removed, or an empty string
 /// if the app has no volumes.
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
-    let response = client.get("/v1/bramble/volumes").await?;
-    let volumes: Vec<VolumeView> =
-        serde_json::from_value(response).context("failed to parse the volume list")?;
+    let volumes = client.volumes().await?.parse()?;
     let belongs_to_app = |volume: &&VolumeView| {
         let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
         volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)
@@ -121,10 +109,9 @@ pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<Strin
 }
 
 async fn remove(client: &Client, global: &GlobalArgs, id: &str) -> Result<u8> {
-    let path = format!("/v1/bramble/volumes/{}", encode(id));
-    let response = client.call(Method::DELETE, &path, None).await?;
+    let response = client.remove_volume(id).await?;
     if global.json {
-        print_json(&response)?;
+        print_json(&response.json)?;
         return Ok(0);
     }
     print(&format!("removing {id}; its agent will delete the data\n"))?;

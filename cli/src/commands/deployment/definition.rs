@@ -3,8 +3,7 @@
 
 use super::docker;
 use super::project::ProjectArgs;
-use crate::client::{Client, ClientError};
-use crate::commands::{app_path, number};
+use crate::client::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_core::{labels, text};
@@ -166,12 +165,12 @@ impl Definition {
     ///
     /// # Errors
     /// The API request fails.
-    pub async fn preserve_instance_counts(&mut self, client: &Client) -> Result<(), ClientError> {
+    pub async fn preserve_instance_counts(&mut self, client: &Client) -> Result<()> {
         for (id, app) in self.apps() {
             if app.get("instances").is_some_and(|count| !count.is_null()) {
                 continue;
             }
-            if let Some(count) = count_of(client, &app_path(&id)).await? {
+            if let Some(count) = count_of(client, &id).await? {
                 app["instances"] = count.into();
             }
         }
@@ -180,11 +179,11 @@ impl Definition {
 }
 
 /// Returns an app's desired instance count, or `None` if the app does not exist.
-async fn count_of(client: &Client, path: &str) -> Result<Option<u64>, ClientError> {
-    match client.get(path).await {
-        Ok(response) => Ok(response.get("app").map(|app| number(app, "instances"))),
+async fn count_of(client: &Client, id: &str) -> Result<Option<u64>> {
+    match client.app(id).await {
+        Ok(response) => Ok(response.parse()?.app.map(|app| app.instances)),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }
 

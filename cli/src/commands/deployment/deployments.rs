@@ -2,13 +2,12 @@
 
 use super::rollouts;
 use crate::client::Client;
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::DeploymentView;
 use clap::{Args, Subcommand};
-use http::Method;
 
 #[derive(Args, Debug)]
 pub struct DeploymentsArgs {
@@ -25,7 +24,7 @@ enum DeploymentsCommand {
 #[derive(Args, Debug)]
 struct RemoveArgs {
     /// Deployment ID, or the ID of one of its apps
-    #[arg(value_name = "ID|APP", value_parser = crate::commands::name)]
+    #[arg(value_name = "ID|APP", value_parser = crate::commands::args::name)]
     name: String,
     /// Cancel without rolling back
     #[arg(long)]
@@ -36,7 +35,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: DeploymentsArgs) ->
     if let Some(DeploymentsCommand::Rm(args)) = args.command {
         return remove(client, global, args).await;
     }
-    let all = rollouts::in_progress(client).await?;
+    let all = client.rollouts().await?.parse()?;
     if global.json {
         print_json(&serde_json::to_value(&all)?)?;
         return Ok(0);
@@ -64,16 +63,15 @@ fn table(all: &[DeploymentView]) -> Table {
 }
 
 async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
-    let all = rollouts::in_progress(client).await?;
+    let all = client.rollouts().await?.parse()?;
     let id = rollouts::find_deployment(&all, &args.name)?.id.clone();
-    let path = format!("/v2/deployments/{id}?force={}", args.force);
-    let response = client.call(Method::DELETE, &path, None).await?;
+    let response = client.cancel_deployment(&id, args.force).await?;
     if global.json {
-        print_json(&response)?;
+        print_json(&response.json)?;
     } else if args.force {
         print(&format!("deployment {id} canceled without rollback\n"))?;
     } else {
-        let rollback_id = crate::commands::text(&response, "deploymentId");
+        let rollback_id = response.parse()?.deployment_id;
         print(&format!("deployment {id} is being rolled back by {rollback_id}\n"))?;
     }
     Ok(0)

@@ -1,16 +1,16 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
-use super::deploy;
 use super::project::{self, ProjectArgs};
 use crate::client::Client;
+use crate::client::marathon::Task;
+use crate::commands::args::GlobalArgs;
 use crate::commands::batch::runs;
-use crate::commands::{GlobalArgs, app_path, list, text};
-use crate::output::{note, print_json};
+use crate::commands::wait::{self, WaitArgs};
+use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_compose::{RunWords, Translation};
-use bramble_protocol::native::RunStarted;
 use clap::Args;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -72,10 +72,10 @@ async fn definition(client: &Client, translation: Translation) -> Value {
 async fn print_notes(client: &Client, translation: &Translation) {
     let mut taken = BTreeMap::new();
     // If this request fails, the deployment reports the error.
-    if let Ok(apps) = client.get("/v2/apps").await {
-        for app in list(&apps, "apps") {
-            let ports = bramble_compose::service_ports(app).into_iter();
-            taken.extend(ports.map(|port| (port, text(app, "id").to_string())));
+    if let Ok(response) = client.apps().await {
+        for app in response.parse().unwrap_or_default().apps {
+            let ports = app.service_ports().filter(|port| *port != 0);
+            taken.extend(ports.map(|port| (port, app.id.clone())));
         }
     }
     for note in
@@ -110,9 +110,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
     }
     let translation = bramble_compose::run_words(&arguments)?;
     let app = definition(client, translation).await;
-    let id = text(&app, "id").to_string();
-    let body = app.to_string().into_bytes();
-    let response = match client.call(Method::POST, "/v2/apps", Some(&body)).await {
+    let id = app["id"].as_str().unwrap_or_default();
+    let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             bail!(
                 "app {id} already exists. Use --name NAME, or remove it with `bramble rm \
@@ -121,21 +120,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
         }
         response => response?,
     };
-    let wait = deploy::WaitArgs { wait: true, timeout: 300 };
-    let code = deploy::report(client, global, &response, &[&id], &wait).await?;
+    let wait = WaitArgs { wait: true, timeout: 300 };
+    let code = wait::report(client, global, &response, &[id], &wait).await?;
     if !global.json {
-        let status = client.get(&app_path(&id)).await?;
-        let tasks = status.get("app").map(|app| list(app, "tasks")).unwrap_or_default();
-        for task in tasks {
-            let ports: Vec<String> = list(task, "ports")
-                .iter()
-                .map(|port| format!("{}:{port}", text(task, "host")))
-                .collect();
-            crate::output::print(&format!(
-                "{id} is running on {} {}\n",
-                text(task, "host"),
-                ports.join(" ")
-            ))?;
+        for Task { host, ports, .. } in client.app(id).await?.parse()?.app.unwrap_or_default().tasks
+        {
+            let ports: Vec<String> = ports.iter().map(|port| format!("{host}:{port}")).collect();
+            print(&format!("{id} is running on {host} {}\n", ports.join(" ")))?;
         }
     }
     Ok(code)
@@ -151,16 +142,14 @@ async fn run_once(
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let app = definition(client, bramble_compose::run_words(&arguments)?).await;
-    let body = app.to_string().into_bytes();
-    let response = client.call(Method::POST, "/v1/bramble/runs", Some(&body)).await?;
-    let started: RunStarted =
-        serde_json::from_value(response.clone()).context("failed to parse the response")?;
+    let response = client.start_one_off_run(&app).await?;
+    let started = response.parse()?;
     if global.json {
-        print_json(&response)?;
+        print_json(&response.json)?;
     }
     let code = runs::attach(client, &started).await;
     if remove {
-        client.call(Method::DELETE, &runs::path(&started.job), None).await?;
+        client.remove_job(&started.job).await?;
     }
     code
 }

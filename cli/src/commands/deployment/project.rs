@@ -5,12 +5,11 @@
 //! after the file's directory, so an unlabelled group is matched to a file by comparing services.
 
 use crate::client::Client;
-use crate::commands::{list, text};
+use crate::client::marathon::App;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_compose::{Translation, project_id};
 use bramble_core::labels::LABEL_PROJECT;
-use bramble_protocol::native::VolumeView;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +61,7 @@ pub(crate) async fn translate(
     }
     let mut translation = translate_into(&group)?;
     translation.apps.iter_mut().for_each(|app| app["labels"][LABEL_PROJECT] = json!(project));
-    let (desired, deployed) = (services(&translation.apps), services(cluster.apps_in(&group)));
+    let (desired, deployed) = (services(&translation.apps), cluster.services_in(&group));
     let orphans: Vec<_> = deployed.keys().filter(|name| !desired.contains_key(*name)).collect();
     for name in &orphans {
         match args.remove_orphans {
@@ -84,35 +83,41 @@ pub(crate) async fn translate(
 
 /// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
 struct Cluster {
-    apps: Vec<Value>,
+    apps: Vec<App>,
     with_data: BTreeSet<String>,
 }
 
 impl Cluster {
     async fn read(client: &Client) -> Result<Self> {
-        let apps = list(&client.get("/v2/apps").await?, "apps").to_vec();
+        let apps = client.apps().await?.parse()?.apps;
         // Users who are limited to a group may not list volumes. Their deployed apps are still
         // checked for volumes.
-        let volumes = client.get("/v1/bramble/volumes").await.unwrap_or_default();
-        let volumes: Vec<VolumeView> = serde_json::from_value(volumes).unwrap_or_default();
-        let is_stateful = |app: &&Value| {
-            list(&app["container"], "volumes").iter().any(|volume| volume["persistent"].is_object())
-        };
-        let stateful = apps.iter().filter(is_stateful).map(|app| text(app, "id").to_string());
+        let volumes = client.volumes().await.ok().and_then(|response| response.parse().ok());
+        let is_stateful =
+            |app: &&App| app.container.volumes.iter().any(|volume| volume.persistent.is_some());
+        let stateful = apps.iter().filter(is_stateful).map(|app| app.id.clone());
         let with_data =
-            volumes.into_iter().filter_map(|volume| volume.app).chain(stateful).collect();
+            volumes.into_iter().flatten().filter_map(|volume| volume.app).chain(stateful).collect();
         Ok(Self { apps, with_data })
     }
 
-    fn apps_in(&self, group: &str) -> Vec<&Value> {
+    fn apps_in(&self, group: &str) -> Vec<&App> {
         let is_member = |id: &str| {
             id.rsplit_once('/').is_some_and(|(parent, _)| parent.get(1..) == Some(group))
         };
-        self.apps.iter().filter(|app| is_member(text(app, "id"))).collect()
+        self.apps.iter().filter(|app| is_member(&app.id)).collect()
+    }
+
+    fn services_in(&self, group: &str) -> BTreeMap<&str, &str> {
+        let apps = self.apps_in(group).into_iter();
+        apps.map(|app| service(&app.id, app.container.docker.image.as_deref())).collect()
     }
 
     fn owner(&self, group: &str) -> Option<&str> {
-        self.apps_in(group).into_iter().find_map(|app| app["labels"][LABEL_PROJECT].as_str())
+        self.apps_in(group)
+            .into_iter()
+            .find_map(|app| app.labels.get(LABEL_PROJECT))
+            .map(String::as_str)
     }
 
     fn has_data(&self, group: &str, service: &str) -> bool {
@@ -120,7 +125,7 @@ impl Cluster {
     }
 
     fn group_for(&self, file: &[Value], named: Option<&str>, directory: &str) -> Result<String> {
-        let (desired, deployed) = (services(file), services(self.apps_in(directory)));
+        let (desired, deployed) = (services(file), self.services_in(directory));
         let same =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
         let is_alike = !deployed.is_empty() && desired == deployed;
@@ -159,20 +164,27 @@ impl Cluster {
     }
 }
 
-/// Maps each service to its image name, without the tag or digest.
-fn services<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, &'a str> {
-    let service = |app: &'a Value| {
-        let image =
-            text(&app["container"]["docker"], "image").rsplit('/').next().unwrap_or_default();
-        let name = text(app, "id").rsplit('/').next().unwrap_or_default();
-        (name, image.split([':', '@']).next().unwrap_or_default())
-    };
-    apps.into_iter().map(service).collect()
+/// Maps each service of a translated file to its image name.
+fn services(apps: &[Value]) -> BTreeMap<&str, &str> {
+    apps.iter()
+        .map(|app| {
+            let image = app["container"]["docker"]["image"].as_str();
+            service(app["id"].as_str().unwrap_or_default(), image)
+        })
+        .collect()
+}
+
+/// Returns an app's service name and its image name, without the tag or digest.
+fn service<'a>(id: &'a str, image: Option<&'a str>) -> (&'a str, &'a str) {
+    let image = image.unwrap_or_default().rsplit('/').next().unwrap_or_default();
+    let name = id.rsplit('/').next().unwrap_or_default();
+    (name, image.split([':', '@']).next().unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
 
     /// Builds the apps of a group from a string such as `web=nginx:1 db=postgres`.
     fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Value> {
@@ -201,7 +213,8 @@ mod tests {
             (Some("docker"), photos, None, "ocr=paperless db=postgres", None),
         ] {
             let with_data = ["/docker/db".to_string()].into();
-            let cluster = Cluster { apps: apps("docker", owner, deployed), with_data };
+            let cluster =
+                Cluster { apps: fixture(apps("docker", owner, deployed).into()), with_data };
             let found = cluster.group_for(&apps("docker", None, file), named, "docker");
             assert_eq!(found.ok().as_deref(), group, "{owner:?} {deployed}, then {named:?} {file}");
         }

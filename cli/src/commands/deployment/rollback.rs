@@ -1,15 +1,13 @@
 //! `rollback`: rolls an app back to an earlier version.
 
-use super::deploy::{self, WaitArgs};
 use crate::client::Client;
-use crate::commands::workloads::why;
-use crate::commands::{GlobalArgs, app_path, list};
+use crate::commands::args::GlobalArgs;
+use crate::commands::wait::{self, WaitArgs};
 use crate::output::note;
-use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{RollbackTargetView, Why};
+use anyhow::{Result, bail};
+use bramble_protocol::native::RollbackTargetView;
 use clap::Args;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[derive(Args, Debug)]
 pub struct RollbackArgs {
@@ -29,11 +27,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RollbackArgs) -> Re
         Some(version) => RollbackTargetView { version, image: None },
         None => rollback_target(client, &args.app).await?,
     };
-    let path = format!("{}?force={}", app_path(&args.app), args.force);
-    let body = json!({ "version": target.version }).to_string();
-    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
+    let update = json!({ "version": target.version });
+    let response = client.update_app(&args.app, &update, args.force).await?;
     note!("{}", render(&args.app, &target));
-    deploy::report(client, global, &response, &[&args.app], &args.wait).await
+    wait::report(client, global, &response, &[&args.app], &args.wait).await
 }
 
 fn render(app: &str, target: &RollbackTargetView) -> String {
@@ -45,12 +42,11 @@ fn render(app: &str, target: &RollbackTargetView) -> String {
 }
 
 async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let response = why::fetch(client, app).await?;
-    if response.get("wayBack").is_none() {
+    let response = client.why(app).await?;
+    if response.json.get("wayBack").is_none() {
         return previous_version(client, app).await;
     }
-    let why: Why = serde_json::from_value(response).context("failed to parse the response")?;
-    match why.way_back {
+    match response.parse()?.way_back {
         Some(target) => Ok(target),
         None => bail!("{app} has no earlier working version. Specify a version to roll back to"),
     }
@@ -59,9 +55,8 @@ async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetVie
 /// Returns the version before the current one. This is the fallback for older nodes, which do not
 /// report which versions worked.
 async fn previous_version(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let response: Value = client.get(&format!("{}/versions", app_path(app))).await?;
-    match list(&response, "versions").get(1).and_then(Value::as_str) {
-        Some(version) => Ok(RollbackTargetView { version: version.into(), image: None }),
+    match client.app_versions(app).await?.parse()?.versions.into_iter().nth(1) {
+        Some(version) => Ok(RollbackTargetView { version, image: None }),
         None => bail!("{app} has no earlier version"),
     }
 }

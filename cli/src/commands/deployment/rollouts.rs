@@ -1,12 +1,11 @@
-//! `promote` and `withdraw` for canary and blue/green deployments, and their status messages.
+//! `promote` and `withdraw` for canary and blue/green deployments.
 
-use super::deploy::{self, WaitArgs};
 use crate::client::Client;
-use crate::commands::GlobalArgs;
-use anyhow::{Context, Result, bail};
+use crate::commands::args::GlobalArgs;
+use crate::commands::wait::{self, WaitArgs};
+use anyhow::{Result, bail};
 use bramble_protocol::native::{DeploymentView, RolloutView};
 use clap::Args;
-use http::Method;
 
 #[derive(Args, Debug)]
 pub struct DecisionArgs {
@@ -31,21 +30,14 @@ async fn send_decision(
     args: DecisionArgs,
     action: &str,
 ) -> Result<u8> {
-    let all = in_progress(client).await?;
+    let all = client.rollouts().await?.parse()?;
     let deployment = find_deployment(&all, &args.name)?;
     if action == "promote" {
         can_be_promoted(deployment, &args.name)?;
     }
-    let path = format!("/v1/bramble/deployments/{}/{action}", deployment.id);
-    let response = client.call(Method::POST, &path, None).await?;
+    let response = client.decide_rollout(&deployment.id, action).await?;
     let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
-    deploy::report(client, global, &response, &apps, &args.wait).await
-}
-
-/// Returns the deployments in progress.
-pub async fn in_progress(client: &Client) -> Result<Vec<DeploymentView>> {
-    let response = client.get("/v1/bramble/deployments").await?;
-    serde_json::from_value(response).context("failed to parse the deployment list")
+    wait::report(client, global, &response, &apps, &args.wait).await
 }
 
 /// Finds the deployment whose ID is `name`, or else the deployment that changes the app `name`.
@@ -72,37 +64,10 @@ fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
     }
 }
 
-/// Returns a line with the available commands for each app that awaits promotion.
-pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
-    if !deployment.waiting {
-        return Vec::new();
-    }
-    let strategy = |app: &RolloutView| match app.phase.as_str() {
-        "canary-waiting" => Some("canary"),
-        "green-waiting" => Some("blue/green deployment"),
-        _ => None,
-    };
-    let line = |app: &RolloutView| {
-        let (new, old) = (&app.new, &app.old);
-        Some(format!(
-            "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
-             `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
-            app.app,
-            strategy(app)?,
-            new.ready,
-            new.wanted,
-            old.ready,
-            old.instances,
-            app.app.trim_matches('/'),
-            app.app.trim_matches('/'),
-        ))
-    };
-    deployment.apps.iter().filter_map(line).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::wait::promotion_prompts;
     use bramble_protocol::native::InstanceSetView;
 
     fn view(id: &str, app: &str, phase: &str) -> DeploymentView {

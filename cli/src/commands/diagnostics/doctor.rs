@@ -1,12 +1,12 @@
 //! `doctor`: reports node problems and how to fix them.
 
 use crate::client::{Client, ClientError};
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_core::alerts::AlertKind;
 use bramble_core::model::HostAlert;
-use bramble_protocol::native::{AgentView, AlertView, HardwareView, Status};
+use bramble_protocol::native::{AgentView, AlertView, HardwareView};
 use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
@@ -28,13 +28,12 @@ struct Finding {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let (agents, alerts) = match client.get("/v1/bramble/status").await {
+    let (agents, alerts) = match client.status().await {
         Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
             (Vec::new(), vec![AlertView::no_quorum(&message)])
         }
         response => {
-            let status: Status =
-                serde_json::from_value(response?).context("failed to parse the status")?;
+            let status = response?.parse()?;
             // Only the leader knows which nodes are connected.
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }

@@ -1,7 +1,7 @@
 //! `events`: streams cluster events, one per line.
 
 use crate::client::{Client, ClientError, full_body, response_error, with_retries};
-use crate::commands::{GlobalArgs, text};
+use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, note, write};
 use anyhow::Result;
 use clap::Args;
@@ -84,7 +84,8 @@ fn render(event: &Value) -> String {
             _ => String::new(),
         }
     });
-    let first = [text(event, "timestamp"), text(event, "eventType"), subject.unwrap_or_default()];
+    let field = |key: &str| event[key].as_str().unwrap_or_default();
+    let first = [field("timestamp"), field("eventType"), subject.unwrap_or_default()];
     let all = first.into_iter().chain(details.iter().map(String::as_str));
     all.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("  ")
 }

@@ -5,3 +5,4 @@ pub(super) mod events;
 pub(super) mod support;
 pub(super) mod top;
 pub(super) mod traffic;
+pub(super) mod why;

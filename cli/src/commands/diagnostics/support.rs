@@ -1,7 +1,7 @@
 //! `support-bundle`: collects diagnostics into an archive, with secrets redacted.
 
 use crate::client::Client;
-use crate::commands::{GlobalArgs, encode};
+use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use anyhow::{Context, Result};
 use clap::Args;
@@ -67,7 +67,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
-    client.get("/v1/bramble/node").await?;
+    client.local_node().await?;
     let file = std::fs::File::create(&path)
         .with_context(|| format!("failed to write {}", path.display()))?;
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
@@ -92,10 +92,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
         add(name, &serde_json::to_vec_pretty(&without_secrets(response))?)?;
     }
     for app in apps.iter().take(WHY_APPS_MAX) {
-        let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
-        if let Ok(why) = client.get(&path).await {
+        if let Ok(why) = client.why(app).await {
             let name = format!("why/{}.json", app.trim_matches('/').replace('/', "_"));
-            add(&name, &serde_json::to_vec_pretty(&without_secrets(why))?)?;
+            add(&name, &serde_json::to_vec_pretty(&without_secrets(why.json))?)?;
         }
     }
     let metrics =

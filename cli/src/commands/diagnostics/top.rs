@@ -1,10 +1,10 @@
 //! `top`: shows live resource usage of nodes and apps.
 
 use crate::client::Client;
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::{Table, size};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::native::NodeUsageView;
 use clap::Args;
@@ -41,10 +41,10 @@ struct AppRow {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<u8> {
     let once = args.once || global.json || !std::io::stdout().is_terminal();
-    let (mut previous, mut at) = (sample(client).await?, Instant::now());
+    let (mut previous, mut at) = (client.usage().await?.parse()?, Instant::now());
     loop {
         tokio::time::sleep(Duration::from_secs(args.delay)).await;
-        let now = sample(client).await?;
+        let now = client.usage().await?.parse()?;
         let seconds = at.elapsed().as_secs_f64();
         if global.json {
             print_json(&as_json(&previous, &now, seconds))?;
@@ -60,11 +60,6 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<
         }
         (previous, at) = (now, Instant::now());
     }
-}
-
-async fn sample(client: &Client) -> Result<Vec<NodeUsageView>> {
-    let response = client.get("/v1/bramble/usage").await?;
-    serde_json::from_value(response).context("failed to parse the response")
 }
 
 /// Returns the average number of busy cores between two CPU time samples (in milliseconds).

@@ -1,6 +1,6 @@
 //! `traffic`: shows the HTTP requests that this node's gateway has served.
 
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};

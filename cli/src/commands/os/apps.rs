@@ -4,9 +4,7 @@
 
 use crate::client::Client;
 use crate::commands::workloads::{pods, ps};
-use crate::commands::{list, number, text};
 use anyhow::Result;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Container counts of an app or pod.
@@ -31,18 +29,16 @@ impl ContainerCounts {
 /// An API request fails.
 pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, ContainerCounts>> {
     let mut counts: BTreeMap<String, ContainerCounts> = BTreeMap::new();
-    let count = |value: &Value, key| usize::try_from(number(value, key)).unwrap_or(usize::MAX);
-    for app in list(&client.get("/v2/apps").await?, "apps") {
-        counts.entry(text(app, "id").into()).or_default().desired = count(app, "instances");
+    let count = |instances: u64| usize::try_from(instances).unwrap_or(usize::MAX);
+    for app in client.apps().await?.parse()?.apps {
+        counts.entry(app.id).or_default().desired = count(app.instances);
     }
-    for pod in client.get("/v2/pods").await?.as_array().into_iter().flatten() {
-        let instances = pod.get("scaling").map_or(0, |scaling| count(scaling, "instances"));
-        let containers = list(pod, "containers").len();
-        counts.entry(text(pod, "id").into()).or_default().desired = instances * containers;
+    for pod in client.pods().await?.parse()? {
+        counts.entry(pod.id).or_default().desired =
+            count(pod.scaling.instances) * pod.containers.len();
     }
-    let response = client.get("/v2/tasks").await?;
-    for task in list(&response, "tasks") {
-        let of_app = counts.entry(text(task, "appId").into()).or_default();
+    for task in &client.tasks().await?.parse()?.tasks {
+        let of_app = counts.entry(task.app_id.clone()).or_default();
         of_app.add(&ps::state(task), ps::health(task));
     }
     for container in pods::containers(client).await? {

@@ -1,7 +1,7 @@
 //! Checks whether a node may restart: no other node may have an unconfirmed image, and the
 //! remaining masters must keep quorum.
 
-use super::{POLL_INTERVAL, read, retry};
+use super::requests::{POLL_INTERVAL, read, retry};
 use crate::client::Client;
 use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, OsView};
@@ -20,8 +20,8 @@ const VOTER: &str = "voter";
 pub async fn check(client: &Client, id: &str) -> Result<()> {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
-        let masters: Vec<MasterView> = retry(|| read(client, "/v1/bramble/masters")).await?;
+        let views: Vec<OsView> = retry(|| read(client.os_images())).await?;
+        let masters: Vec<MasterView> = retry(|| read(client.masters())).await?;
         match restart_blocker(id, &views, &masters) {
             None => return Ok(()),
             Some(reason) if Instant::now() >= deadline => {

@@ -4,25 +4,16 @@ mod apps;
 mod file;
 mod guard;
 mod node;
+mod requests;
 mod update;
 
-use super::GlobalArgs;
-use crate::client::{Client, ClientError};
-use crate::output::{print, print_json};
+use crate::client::Client;
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use crate::table::Table;
-use anyhow::{Context, Error, Result, bail};
+use anyhow::Result;
 use bramble_protocol::native::OsView;
 use clap::{Args, Subcommand};
-use serde::de::DeserializeOwned;
-use std::time::{Duration, Instant};
-
-/// Interval between cluster status checks while nodes reboot.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long essential requests are retried, because restarting a node may cause an election.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of a single request. It allows for the slowest request, which queries every node for its
-/// slots.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Args, Debug)]
 pub struct OsArgs {
@@ -53,43 +44,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u
     }
 }
 
-async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T> {
-    serde_json::from_value(client.get(path).await?).context("failed to parse the response")
-}
-
-/// Applies a timeout to a request, because the node that serves it may be shutting down.
-async fn with_timeout<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
-        Ok(response) => response,
-        Err(_) => bail!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
-    }
-}
-
-/// Retries a request until it succeeds, fails with a client error, or times out.
-async fn retry<T>(request: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    let is_client_error = |error: &Error| {
-        let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
-        status.is_some_and(|status| status.is_client_error())
-    };
-    loop {
-        match with_timeout(request()).await {
-            Err(error) if Instant::now() < deadline && !is_client_error(&error) => {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            result => return result,
-        }
-    }
-}
-
 async fn status(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response = client.get("/v1/bramble/os").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let views: Vec<OsView> =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(views) = global.print_or_parse(client.os_images().await?)? else { return Ok(0) };
     print(&table(&views))?;
     Ok(0)
 }

@@ -3,14 +3,13 @@
 use super::apps::{ContainerCounts, container_counts, missing};
 use super::file::UpdateFile;
 use super::guard::{self, is_reachable};
-use super::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
-use crate::client::{Client, ClientError, response_error};
+use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
+use crate::client::{ApiResult, Client, ClientError, encode, response_error};
 use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
-use crate::commands::encode;
 use crate::output::print_best_effort;
 use anyhow::{Context, Error, Result, anyhow, bail};
 use bramble_protocol::message::OsSlots;
-use bramble_protocol::native::{AgentView, DrainView, MasterView, OsView};
+use bramble_protocol::native::{AgentView, MasterView, OsView};
 use http::Method;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -92,8 +91,8 @@ impl NodeUpdate<'_> {
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that an operator drained stays drained.
         let will_undrain = self.stage.drained.load(Ordering::Relaxed);
-        let path = format!("os/try?alone={}&drained={}", self.is_local, !will_undrain);
-        let result = with_timeout(self.post(&path)).await;
+        let reboot = self.client.try_os_image(&self.id, self.is_local, !will_undrain);
+        let result = with_timeout(read(reboot)).await;
         if let Err(error) = result
             && !self.is_going_down().await
         {
@@ -133,7 +132,7 @@ impl NodeUpdate<'_> {
         }
         // Keep the node drained until the image is confirmed. Apps must not move to a node that may
         // reboot again.
-        let confirmed = retry(|| self.post("os/confirm")).await;
+        let confirmed = retry(|| read(self.client.confirm_os_image(&self.id))).await;
         confirmed.with_context(|| {
             format!(
                 "failed to confirm the new image on {}; {}",
@@ -192,15 +191,6 @@ impl NodeUpdate<'_> {
         }
     }
 
-    fn path(&self, rest: &str) -> String {
-        format!("/v1/bramble/agents/{}/{rest}", encode(&self.id))
-    }
-
-    async fn post(&self, rest: &str) -> Result<()> {
-        self.client.call(Method::POST, &self.path(rest), None).await?;
-        Ok(())
-    }
-
     async fn upload(&self) -> Result<()> {
         // An earlier, interrupted update may have started writing the slot.
         if self.slots.writing && self.was_written().await {
@@ -236,7 +226,7 @@ impl NodeUpdate<'_> {
     /// Fails if another update has rebooted the node into its other slot. The former spare slot is
     /// then the active slot, and writing would overwrite the fallback image.
     async fn check_slot(&self) -> Result<()> {
-        let view: Option<OsView> = self.fetch("os").await;
+        let view: Option<OsView> = poll(self.client.os_image(&self.id)).await;
         match view.and_then(|view| view.slots) {
             Some(slots) if slots.slot != self.slots.slot => bail!(
                 "{} was rebooted into slot {} by another update and now runs {}. See \
@@ -256,7 +246,7 @@ impl NodeUpdate<'_> {
         let mut response_deadline = Instant::now() + RETRY_TIMEOUT;
         let mut observed = false;
         while Instant::now() < end.min(response_deadline) {
-            let view: Option<OsView> = self.fetch("os").await;
+            let view: Option<OsView> = poll(self.client.os_image(&self.id)).await;
             match view.and_then(|view| view.slots) {
                 Some(slots) if slots.writing => {
                     observed = true;
@@ -281,7 +271,7 @@ impl NodeUpdate<'_> {
         let bar = progress_bar(Some(self.file.bytes));
         bar.set_message(self.host.clone());
         let headers = [("Content-Type", "application/octet-stream")];
-        let path = self.path("os");
+        let path = format!("/v1/bramble/agents/{}/os", encode(&self.id));
         let result = self.client.open(Method::POST, &path, &headers, streamed(file)).await;
         let done = match result {
             Ok(response) if response.status().is_client_error() => {
@@ -299,12 +289,6 @@ impl NodeUpdate<'_> {
         Ok(done.map_or_else(Upload::Interrupted, |_| Upload::Done))
     }
 
-    async fn drain_view(&self, method: Method) -> Result<DrainView> {
-        let path = self.path("drain");
-        let request = async || Ok(self.client.call(method.clone(), &path, None).await?);
-        serde_json::from_value(retry(request).await?).context("failed to parse the response")
-    }
-
     /// Migrates the node's tasks. Returns the apps and pods whose tasks cannot move and restart
     /// with the node.
     async fn drain(&self) -> Result<Vec<String>> {
@@ -312,10 +296,10 @@ impl NodeUpdate<'_> {
             return Ok(Vec::new());
         }
         let deadline = Instant::now() + self.drain;
-        if self.drain_view(Method::GET).await?.state == "open" {
+        if retry(|| read(self.client.drain_status(&self.id))).await?.state == "open" {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
-        let mut view = self.drain_view(Method::POST).await?;
+        let mut view = retry(|| read(self.client.drain(&self.id))).await?;
         self.report(&format!("draining, {} remaining", view.tasks.len()));
         loop {
             if view.tasks.iter().all(|task| !task.goes) {
@@ -332,14 +316,14 @@ impl NodeUpdate<'_> {
                 return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            view = self.drain_view(Method::GET).await?;
+            view = retry(|| read(self.client.drain_status(&self.id))).await?;
         }
     }
 
     /// Undrains the node if this update drained it.
     pub async fn undrain(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
-            let result = self.drain_view(Method::DELETE).await;
+            let result = retry(|| read(self.client.undrain(&self.id))).await;
             result.with_context(|| {
                 format!("failed to undrain {}{}", self.host, self.stays_drained())
             })?;
@@ -400,8 +384,11 @@ impl NodeUpdate<'_> {
         let mut observed = (BootState::NotYet, Instant::now());
         let mut left = false;
         while Instant::now() < deadline {
-            let view: Option<OsView> =
-                if self.is_healthy().await { self.fetch("os").await } else { None };
+            let view: Option<OsView> = if self.is_healthy().await {
+                poll(self.client.os_image(&self.id)).await
+            } else {
+                None
+            };
             left |= view.is_none();
             let slots = view.and_then(|view| view.slots);
             let state =
@@ -427,22 +414,18 @@ impl NodeUpdate<'_> {
     /// Returns whether the cluster reports the node as healthy.
     async fn is_healthy(&self) -> bool {
         if self.master_only {
-            let masters: Option<Vec<MasterView>> = get(self.client, "/v1/bramble/masters").await;
+            let masters: Option<Vec<MasterView>> = poll(self.client.masters()).await;
             let master = masters.into_iter().flatten().find(|master| master.id == self.id);
             return master.is_some_and(|master| is_reachable(&master));
         }
-        let agent: Option<AgentView> = self.fetch("").await;
+        let agent: Option<AgentView> = poll(self.client.agent(&self.id)).await;
         agent.is_some_and(|agent| agent.connected && agent.reachable)
-    }
-
-    /// Fetches a resource of the node. Returns `None` while the node or the leader is unreachable.
-    async fn fetch<T: DeserializeOwned>(&self, rest: &str) -> Option<T> {
-        get(self.client, self.path(rest).trim_end_matches('/')).await
     }
 }
 
-async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Option<T> {
-    with_timeout(read(client, path)).await.ok()
+/// Makes a single request. Returns `None` while the node or the leader is unreachable.
+async fn poll<T: DeserializeOwned>(request: impl Future<Output = ApiResult<T>>) -> Option<T> {
+    with_timeout(read(request)).await.ok()
 }
 
 /// Derives the boot state from a node's slots. The old slot indicates a fallback only if the node

@@ -1,10 +1,11 @@
 //! Rolls out a new OS image to the cluster, one node at a time.
 
 use super::file::{UpdateFile, lock_file};
+use super::guard;
 use super::node::{NodeUpdate, Stage};
-use super::{POLL_INTERVAL, RETRY_TIMEOUT, guard, read, retry, with_timeout};
+use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::client::{Client, EXIT_REFUSED};
-use crate::commands::GlobalArgs;
+use crate::commands::args::GlobalArgs;
 use crate::output::{note, print_best_effort, print_json};
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
@@ -57,8 +58,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
         // The lock is held until the process exits.
         locks.push(lock_file(path)?);
     }
-    let status: Status = read(client, "/v1/bramble/status").await?;
-    let views: Vec<OsView> = read(client, "/v1/bramble/os").await?;
+    let status: Status = read(client.status()).await?;
+    let views: Vec<OsView> = read(client.os_images()).await?;
     let local_id = local_node_id(global).await;
     let local_id = local_id.as_deref();
     let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
@@ -139,7 +140,7 @@ impl Report {
 async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
+        let views: Vec<OsView> = retry(|| read(client.os_images())).await?;
         let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
         let left = view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
         match left {
@@ -193,8 +194,7 @@ async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSigna
 
 /// Returns the ID of the node on this host, if any. Rebooting that node terminates this process.
 async fn local_node_id(global: &GlobalArgs) -> Option<String> {
-    let local_id: LocalNode =
-        with_timeout(read(&global.local_client()?, "/v1/bramble/node")).await.ok()?;
+    let local_id: LocalNode = with_timeout(read(global.local_client()?.local_node())).await.ok()?;
     Some(local_id.id)
 }
 

@@ -2,23 +2,24 @@
 //! command supports them.
 
 use super::pods;
+use crate::client::marathon::App;
 use crate::client::{Client, ClientError};
+use crate::commands::args::GlobalArgs;
 use crate::commands::data::volumes;
-use crate::commands::deployment::deploy::{self, WaitArgs};
-use crate::commands::{GlobalArgs, app_path, encode, list as items, number, text};
-use crate::output::{print, print_json};
+use crate::commands::wait::{self, WaitArgs};
+use crate::output::print;
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::AppId;
 use bramble_core::services::name_of;
 use clap::Args;
-use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use http::StatusCode;
+use serde_json::json;
 
 #[derive(Args, Debug)]
 pub struct AppArgs {
     /// App ID (the leading slash is optional)
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     app: String,
     /// Override a deployment in progress
     #[arg(long)]
@@ -83,11 +84,7 @@ fn parse_scale(text: &str) -> Result<Scale, String> {
 }
 
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response = client.get("/v2/apps").await?;
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
+    let Some(list) = global.print_or_parse(client.apps().await?)? else { return Ok(0) };
     let mut table = Table::new(&[
         "ID",
         "INSTANCES",
@@ -99,19 +96,19 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
         "NAME",
         "SERVICE PORTS",
     ]);
-    for app in items(&response, "apps") {
-        let checks = !items(app, "healthChecks").is_empty();
-        let healthy = if checks { number(app, "tasksHealthy").to_string() } else { "-".into() };
-        let deploying = if items(app, "deployments").is_empty() { "" } else { "yes" };
+    for app in &list.apps {
+        let has_checks = !app.health_checks.is_empty();
+        let healthy = if has_checks { app.tasks_healthy.to_string() } else { "-".into() };
+        let deploying = if app.deployments.is_empty() { "" } else { "yes" };
         table.row(vec![
-            text(app, "id").into(),
-            number(app, "instances").to_string(),
-            number(app, "tasksRunning").to_string(),
+            app.id.clone(),
+            app.instances.to_string(),
+            app.tasks_running.to_string(),
             healthy,
-            app.get("cpus").map(Value::to_string).unwrap_or_default(),
-            app.get("mem").map(Value::to_string).unwrap_or_default(),
+            app.cpus.as_ref().map(ToString::to_string).unwrap_or_default(),
+            app.mem.as_ref().map(ToString::to_string).unwrap_or_default(),
             deploying.into(),
-            name_of(&AppId::new(text(app, "id"))),
+            name_of(&AppId::new(app.id.as_str())),
             service_ports(app),
         ]);
     }
@@ -123,30 +120,25 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// Returns the app's service ports from its port mappings and port definitions.
-fn service_ports(app: &Value) -> String {
-    let mapped = app.get("container").into_iter().flat_map(|c| items(c, "portMappings"));
-    let mapped = mapped.filter_map(|mapping| mapping.get("servicePort"));
-    let defined = items(app, "portDefinitions").iter().filter_map(|port| port.get("port"));
-    mapped.chain(defined).map(Value::to_string).collect::<Vec<_>>().join(",")
+fn service_ports(app: &App) -> String {
+    app.service_ports().map(|port| port.to_string()).collect::<Vec<_>>().join(",")
 }
 
 pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Result<u8> {
-    let body = json!({ "instances": args.app.instances }).to_string();
-    let app = match client.get(&app_path(&args.app.app)).await {
+    let current = match client.app(&args.app.app).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
             let pod = (args.app.app.as_str(), args.app.instances);
             let scaled = pods::scale(client, global, pod, args.force, &args.wait).await?;
             return scaled.ok_or(error.into());
         }
-        app => app?,
+        response => response?.parse()?,
     };
-    if app.get("app").is_none() {
+    if current.app.is_none() {
         bail!("{} is not an app", args.app.app);
     }
-    let path = with_force(app_path(&args.app.app), args.force);
-    let response = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    deploy::report(client, global, &response, &[&args.app.app], &args.wait).await
+    let update = json!({ "instances": args.app.instances });
+    let response = client.update_app(&args.app.app, &update, args.force).await?;
+    wait::report(client, global, &response, &[&args.app.app], &args.wait).await
 }
 
 pub async fn stop(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
@@ -155,19 +147,19 @@ pub async fn stop(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result
 
 /// Scales an app or pod back to its most recent nonzero instance count, or to 1 if it has none.
 pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    let mut path = format!("{}/versions", app_path(&args.app));
-    let (mut versions, count) = match client.get(&path).await {
+    let (mut versions, is_pod) = match client.app_versions(&args.app).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            path = format!("/v2/pods/{}::versions", encode(args.app.trim_matches('/')));
-            (client.get(&path).await.map_err(|_| error)?, "/scaling/instances")
+            (client.pod_versions(&args.app).await.map_err(|_| error)?.parse()?, true)
         }
-        response => (response?["versions"].take(), "/instances"),
+        response => (response?.parse()?.versions, false),
     };
-    let mut versions: Vec<String> = serde_json::from_value(versions.take())?;
     versions.sort_unstable();
     for version in versions.iter().rev() {
-        let definition = client.get(&format!("{path}/{version}")).await?;
-        if let Some(instances @ 1..) = definition.pointer(count).and_then(Value::as_u64) {
+        let instances = match is_pod {
+            true => client.pod_version(&args.app, version).await?.parse()?.scaling.instances,
+            false => client.app_version(&args.app, version).await?.parse()?.instances,
+        };
+        if instances > 0 {
             return scale(client, global, args.scaled_to(u32::try_from(instances)?)).await;
         }
     }
@@ -175,28 +167,29 @@ pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Resul
 }
 
 pub async fn restart(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    let path = with_force(format!("{}/restart", app_path(&args.app)), args.force);
-    let response = client.call(Method::POST, &path, None).await?;
-    deploy::report(client, global, &response, &[&args.app], &args.wait).await
+    let response = client.restart_app(&args.app, args.force).await?;
+    wait::report(client, global, &response, &[&args.app], &args.wait).await
 }
 
 pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
-    // Force by default, as in Marathon, because users often remove an app whose deployment is
-    // stuck.
-    let query = format!("?force=true&wipe={volumes}");
+
     if group && app.trim_matches('/').is_empty() {
         bail!("cannot remove the root group. Specify a subgroup");
     }
-    let group_path = format!("/v2/groups/{}", encode(app.trim_matches('/')));
-    let path = if group { group_path.clone() } else { app_path(&app) };
-    let code = match client.call(Method::DELETE, &format!("{path}{query}"), None).await {
+    // Removal is always forced, as in Marathon, because users often remove an app whose deployment
+    // is stuck.
+    let response = match group {
+        true => client.remove_group(&app, volumes).await,
+        false => client.remove_app(&app, volumes).await,
+    };
+    let code = match response {
         Err(error) if group => return Err(error.into()),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            let removed = pods::remove(client, global, &app, &query, &wait).await?;
+            let removed = pods::remove(client, global, &app, volumes, &wait).await?;
             match removed {
                 Some(code) => code,
-                None if client.get(&group_path).await.is_ok() => {
+                None if client.group(&app).await.is_ok() => {
                     bail!(
                         "{app} is a group. Use `bramble rm --group {app}` to remove it and \
                          everything in it"
@@ -205,7 +198,7 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
                 None => return Err(error.into()),
             }
         }
-        response => deploy::report(client, global, &response?, &[], &wait).await?,
+        response => wait::report(client, global, &response?, &[], &wait).await?,
     };
     if !global.json && !volumes && !group {
         match volumes::retention_notice(client, &app).await {
@@ -223,23 +216,20 @@ fn is_forbidden(error: &anyhow::Error) -> bool {
     refused == Some(StatusCode::FORBIDDEN)
 }
 
-fn with_force(path: String, force: bool) -> String {
-    format!("{path}?force={force}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
 
     #[test]
     fn service_ports_are_those_of_mappings_or_definitions() {
         let bridge = json!({ "container": { "portMappings": [
             { "containerPort": 80, "servicePort": 10000 }, { "containerPort": 443, "servicePort": 10001 },
         ] } });
-        assert_eq!(service_ports(&bridge), "10000,10001");
+        assert_eq!(service_ports(&fixture(bridge)), "10000,10001");
         let host = json!({ "portDefinitions": [{ "port": 8080, "protocol": "tcp" }] });
-        assert_eq!(service_ports(&host), "8080");
-        assert_eq!(service_ports(&json!({ "container": { "type": "DOCKER" } })), "");
+        assert_eq!(service_ports(&fixture(host)), "8080");
+        assert_eq!(service_ports(&fixture(json!({ "container": { "type": "DOCKER" } }))), "");
     }
 
     #[test]

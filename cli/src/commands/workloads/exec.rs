@@ -1,8 +1,7 @@
 //! `exec`: runs a command inside a task and forwards its input, output and exit code.
 
-use super::terminal;
-use crate::client::{Client, full_body, response_error};
-use crate::commands::encode;
+use crate::client::{Client, encode, full_body, response_error};
+use crate::commands::terminal;
 use crate::output::write;
 use anyhow::{Context, Result, bail};
 use bramble_net as frame;

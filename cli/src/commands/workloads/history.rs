@@ -1,29 +1,23 @@
 //! `history`: shows an app's change history.
 
 use crate::client::Client;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{print, print_json};
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use crate::table::Table;
-use anyhow::{Context, Result};
-use bramble_protocol::native::AppHistory;
+use anyhow::Result;
 use clap::Args;
 
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
     /// App ID (the leading slash is optional)
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     app: String,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
-    let path = format!("/v1/bramble/history/{}", encode(args.app.trim_start_matches('/')));
-    let response = client.get(&path).await?;
-    if global.json {
-        print_json(&response)?;
+    let Some(history) = global.print_or_parse(client.history(&args.app).await?)? else {
         return Ok(0);
-    }
-    let history: AppHistory =
-        serde_json::from_value(response).context("failed to parse the response")?;
+    };
     let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
     for change in history.changes {
         let description = match change.differs.is_empty() {

@@ -1,34 +1,33 @@
 //! `inspect`: prints the JSON of an app, pod, job or node.
 
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::commands::cluster::nodes;
-use crate::commands::{app_path, encode};
 use crate::output::print_json;
 use anyhow::{Result, bail};
 use clap::Args;
 use http::StatusCode;
+use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct InspectArgs {
     /// App ID, pod ID, job name, or node name or ID, looked up in this order
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     name: String,
 }
 
+#[derive(Clone, Copy)]
+enum Kind {
+    App,
+    Pod,
+    Job,
+}
+
 pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u8> {
-    let id = encode(name.trim_matches('/'));
-    let sources = [
-        (app_path(&name), "/app"),
-        (format!("/v2/pods/{id}::status"), ""),
-        (format!("/v1/bramble/jobs/{id}"), ""),
-    ];
-    for (path, pointer) in sources {
-        match client.get(&path).await {
-            Ok(response) => {
-                if let Some(found) = response.pointer(pointer) {
-                    return print_json(found).map(|()| 0);
-                }
-            }
+    let id = name.trim_matches('/');
+    for kind in [Kind::App, Kind::Pod, Kind::Job] {
+        match fetch(client, kind, id).await {
+            Ok(Some(json)) => return print_json(&json).map(|()| 0),
+            Ok(None) => {}
             // A name that is invalid for one kind of object may be valid for the next.
             Err(error) if error.status().is_some_and(is_no_match) => {}
             Err(error) => return Err(error.into()),
@@ -44,6 +43,14 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
         [] => bail!("no app, pod, job or node is named {name}"),
         _ => bail!("{name} matches several nodes. Use an ID from `bramble nodes`"),
     }
+}
+
+async fn fetch(client: &Client, kind: Kind, id: &str) -> Result<Option<Value>, ClientError> {
+    Ok(match kind {
+        Kind::App => client.app(id).await?.json.get_mut("app").map(Value::take),
+        Kind::Pod => Some(client.pod_status(id).await?.json),
+        Kind::Job => Some(client.job(id).await?.json),
+    })
 }
 
 fn is_no_match(status: StatusCode) -> bool {

@@ -9,6 +9,4 @@ pub(super) mod not_found_hints;
 pub(super) mod pods;
 pub(super) mod ps;
 pub(super) mod stale;
-pub(super) mod terminal;
 pub(super) mod versions;
-pub(super) mod why;

@@ -1,11 +1,9 @@
 //! Improves "app not found" errors when the name belongs to a group, pod or job.
 
+use crate::client::marathon::Group;
 use crate::client::{Client, ClientError};
-use crate::commands::batch::runs;
-use crate::commands::{encode, list, text};
 use anyhow::Error;
 use http::StatusCode;
-use serde_json::Value;
 
 /// Replaces an "app not found" error with a hint if `name` is another kind of object.
 pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
@@ -13,12 +11,12 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     if status != Some(StatusCode::NOT_FOUND) {
         return error;
     }
-    let path = encode(name.trim_matches('/'));
     let status = StatusCode::NOT_FOUND;
-    if let Ok(group) = client.get(&format!("/v2/groups/{path}")).await {
+    if let Ok(response) = client.group(name).await {
+        let group = response.parse().unwrap_or_default();
         return ClientError::Refused { status, message: group_hint(name, &group) }.into();
     }
-    if client.get(&format!("/v2/pods/{path}")).await.is_ok() {
+    if client.pod(name).await.is_ok() {
         let message = format!(
             "{name} is a pod. Pods support `deploy`, `scale`, `why`, `ps`, `logs`, `exec` \
              and `rm`"
@@ -32,7 +30,7 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
 pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = StatusCode::NOT_FOUND;
     let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
-    if !unknown || client.get(&runs::path(name)).await.is_err() {
+    if !unknown || client.job(name).await.is_err() {
         return error;
     }
     let message = format!(
@@ -41,7 +39,7 @@ pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
     ClientError::Refused { status, message }.into()
 }
 
-fn group_hint(name: &str, group: &Value) -> String {
+fn group_hint(name: &str, group: &Group) -> String {
     let mut apps = Vec::new();
     collect(group, &mut apps);
     match apps.is_empty() {
@@ -50,22 +48,26 @@ fn group_hint(name: &str, group: &Value) -> String {
     }
 }
 
-fn collect<'a>(group: &'a Value, apps: &mut Vec<&'a str>) {
-    apps.extend(list(group, "apps").iter().map(|app| text(app, "id")));
-    list(group, "groups").iter().for_each(|group| collect(group, apps));
+fn collect<'a>(group: &'a Group, apps: &mut Vec<&'a str>) {
+    apps.extend(group.apps.iter().map(|app| app.id.as_str()));
+    group.groups.iter().for_each(|group| collect(group, apps));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
     use serde_json::json;
 
     #[test]
     fn a_group_names_its_apps() {
         let group = json!({"id": "/shop", "apps": [{"id": "/shop/web"}],
             "groups": [{"apps": [{"id": "/shop/db/main"}]}]});
-        let hint = group_hint("shop", &group);
+        let hint = group_hint("shop", &fixture(group));
         assert_eq!(hint, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
-        assert_eq!(group_hint("shop", &json!({"apps": []})), "shop is a group without apps");
+        assert_eq!(
+            group_hint("shop", &fixture(json!({"apps": []}))),
+            "shop is a group without apps"
+        );
     }
 }

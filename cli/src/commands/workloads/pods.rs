@@ -1,56 +1,44 @@
 //! The `pods` command, and pod support for `apps`, `ps`, `deploy`, `scale` and `rm`.
 
-use crate::client::{Client, ClientError};
-use crate::commands::deployment::deploy::{
-    self, POLL_INTERVAL_MS, SETTLE_MS, UNSCHEDULABLE_TIMEOUT_S, WaitArgs,
-};
-use crate::commands::{GlobalArgs, encode, list as items, number, text};
+use crate::client::marathon::{ContainerStatus, Pod, PodInstanceStatus, PodStatus};
+use crate::client::{ApiResponse, Client, ClientError};
+use crate::commands::args::GlobalArgs;
+use crate::commands::wait::{self, POLL_INTERVAL_MS, SETTLE_MS, UNSCHEDULABLE_TIMEOUT_S, WaitArgs};
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
-use http::{HeaderMap, Method, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Response header with the ID of the deployment that a request started.
 const DEPLOYMENT_HEADER: &str = "Marathon-Deployment-Id";
 
-/// Returns the API path of a pod, such as `/v2/pods/a/b`.
-fn pod_path(id: &str) -> String {
-    format!("/v2/pods/{}", encode(id.trim_matches('/')))
-}
-
 /// Runs `bramble pods`.
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let statuses = client.get("/v2/pods/::status").await?;
-    if global.json {
-        print_json(&statuses)?;
-        return Ok(0);
-    }
+    let Some(statuses) = global.print_or_parse(client.pod_statuses().await?)? else { return Ok(0) };
     table(&statuses).sorted().print()?;
     Ok(0)
 }
 
 /// Renders the pod table for `bramble apps`. Returns `None` if there are no pods.
 pub async fn render_for_app_list(client: &Client) -> Result<Option<String>> {
-    let statuses = client.get("/v2/pods/::status").await?;
-    let any = statuses.as_array().is_some_and(|all| !all.is_empty());
-    Ok(any.then(|| table(&statuses).render()))
+    let statuses = client.pod_statuses().await?.parse()?;
+    Ok((!statuses.is_empty()).then(|| table(&statuses).render()))
 }
 
-fn table(statuses: &Value) -> Table {
+fn table(statuses: &[PodStatus]) -> Table {
     let mut table = Table::new(&["POD", "STATUS", "INSTANCES", "STABLE", "CONTAINERS", "MESSAGE"]);
-    for pod in statuses.as_array().into_iter().flatten() {
-        let stable = items(pod, "instances").iter().filter(|i| text(i, "status") == "STABLE");
-        let spec = pod.get("spec").cloned().unwrap_or_default();
-        let names: Vec<&str> = items(&spec, "containers").iter().map(|c| text(c, "name")).collect();
+    for pod in statuses {
+        let stable = pod.instances.iter().filter(|instance| instance.status == "STABLE");
+        let names: Vec<&str> = pod.spec.containers.iter().map(|c| c.name.as_str()).collect();
         table.row(vec![
-            text(pod, "id").into(),
-            text(pod, "status").to_lowercase(),
-            spec.get("scaling").map_or(0, |scaling| number(scaling, "instances")).to_string(),
+            pod.id.clone(),
+            pod.status.to_lowercase(),
+            pod.spec.scaling.instances.to_string(),
             stable.count().to_string(),
             names.join(","),
-            text(pod, "message").into(),
+            pod.message.clone(),
         ]);
     }
     table
@@ -72,35 +60,35 @@ pub struct Container {
 
 /// Returns the containers of all pods.
 pub async fn containers(client: &Client) -> Result<Vec<Container>> {
-    let statuses = client.get("/v2/pods/::status").await?;
+    let statuses = client.pod_statuses().await?.parse()?;
     let mut all = Vec::new();
-    for pod in statuses.as_array().into_iter().flatten() {
-        for instance in items(pod, "instances") {
-            all.extend(items(instance, "containers").iter().map(|c| container(pod, instance, c)));
+    for pod in &statuses {
+        for instance in &pod.instances {
+            all.extend(instance.containers.iter().map(|c| container(pod, instance, c)));
         }
     }
     Ok(all)
 }
 
-fn container(pod: &Value, instance: &Value, container: &Value) -> Container {
-    let state = text(container, "status").trim_start_matches("TASK_").to_lowercase();
-    let ports: Vec<String> = items(container, "endpoints")
-        .iter()
-        .filter_map(|endpoint| endpoint.get("allocatedHostPort"))
-        .map(Value::to_string)
-        .collect();
+fn container(
+    pod: &PodStatus,
+    instance: &PodInstanceStatus,
+    container: &ContainerStatus,
+) -> Container {
+    let state = container.status.trim_start_matches("TASK_").to_lowercase();
+    let ports = container.endpoints.iter().filter_map(|endpoint| endpoint.allocated_host_port);
     Container {
-        id: text(container, "containerId").into(),
-        pod: text(pod, "id").into(),
-        health: match items(container, "conditions").first().map(|c| text(c, "value")) {
+        id: container.container_id.clone(),
+        pod: pod.id.clone(),
+        health: match container.conditions.first().map(|condition| condition.value.as_str()) {
             None => "-",
             Some("true") => "healthy",
             Some(_) => "unhealthy",
         },
-        agent: text(instance, "agentId").into(),
-        host: text(instance, "agentHostname").into(),
-        ports: ports.join(","),
-        since: if state == "running" { text(container, "statusSince").into() } else { "".into() },
+        agent: instance.agent_id.clone(),
+        host: instance.agent_hostname.clone(),
+        ports: ports.map(|port| port.to_string()).collect::<Vec<_>>().join(","),
+        since: if state == "running" { container.status_since.clone() } else { String::new() },
         state,
     }
 }
@@ -114,19 +102,17 @@ pub async fn deploy(
     force: bool,
     wait: &WaitArgs,
 ) -> Result<u8> {
-    let created = client.exchange(Method::POST, "/v2/pods", body.to_string().as_bytes()).await;
-    let response = match created {
+    let response = match client.create_pod(body).await {
         // If the ID belongs to an app, the PUT below fails with the same message.
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             let mut body = body.clone();
             if body.get("scaling").is_none_or(Value::is_null)
-                && let Ok(current) = client.get(&pod_path(id)).await
-                && let Some(scaling) = current.get("scaling")
+                && let Ok(current) = client.pod(id).await
+                && let Some(scaling) = current.json.get("scaling")
             {
                 body["scaling"] = scaling.clone();
             }
-            let path = format!("{}?force={force}", pod_path(id));
-            client.exchange(Method::PUT, &path, body.to_string().as_bytes()).await?
+            client.replace_pod(id, &body, force).await?
         }
         other => other?,
     };
@@ -138,11 +124,10 @@ pub async fn remove(
     client: &Client,
     global: &GlobalArgs,
     id: &str,
-    query: &str,
+    wipe: bool,
     wait: &WaitArgs,
 ) -> Result<Option<u8>> {
-    let path = format!("{}{query}", pod_path(id));
-    match client.exchange(Method::DELETE, &path, &[]).await {
+    match client.remove_pod(id, wipe).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
         response => report(client, global, response?, None, wait).await.map(Some),
     }
@@ -156,13 +141,12 @@ pub async fn scale(
     force: bool,
     wait: &WaitArgs,
 ) -> Result<Option<u8>> {
-    let mut pod = match client.get(&pod_path(id)).await {
+    let mut pod = match client.pod(id).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(None),
-        pod => pod?,
+        response => response?.json,
     };
     pod["scaling"] = json!({ "kind": "fixed", "instances": instances });
-    let path = format!("{}?force={force}", pod_path(id));
-    let response = client.exchange(Method::PUT, &path, pod.to_string().as_bytes()).await?;
+    let response = client.replace_pod(id, &pod, force).await?;
     report(client, global, response, Some(id), wait).await.map(Some)
 }
 
@@ -171,16 +155,17 @@ pub async fn scale(
 async fn report(
     client: &Client,
     global: &GlobalArgs,
-    (head, response): (HeaderMap, Value),
+    response: ApiResponse<Pod>,
     pod: Option<&str>,
     wait: &WaitArgs,
 ) -> Result<u8> {
-    let id = head.get(DEPLOYMENT_HEADER).and_then(|id| id.to_str().ok()).unwrap_or_default();
+    let id =
+        response.headers.get(DEPLOYMENT_HEADER).and_then(|id| id.to_str().ok()).unwrap_or_default();
     if wait.wait {
         wait_for_deployment(client, id, pod, wait.timeout).await?;
     }
     if global.json {
-        print_json(&response)?;
+        print_json(&response.json)?;
     } else if wait.wait {
         print("done\n")?;
     } else {
@@ -200,24 +185,24 @@ async fn wait_for_deployment(
     let mut unschedulable_since: Option<Instant> = None;
     let mut finished_since: Option<Instant> = None;
     loop {
-        let all = client.get("/v2/deployments").await?;
-        let finished = !all.as_array().into_iter().flatten().any(|d| text(d, "id") == deployment);
+        let deployments = client.deployments().await?.parse()?;
+        let finished = !deployments.iter().any(|other| other.id == deployment);
         finished_since = finished_since.or(finished.then(Instant::now));
         let status = match pod {
             Some(id) => fetch_status(client, id).await?,
             None => None,
         };
         if let (Some(id), Some(status)) = (pod, &status)
-            && !text(status, "message").is_empty()
+            && !status.message.is_empty()
         {
-            bail!("{id}: {}", text(status, "message"));
+            bail!("{id}: {}", status.message);
         }
         let settling = status.as_ref().is_some_and(is_unchecked);
         if finished_since.is_some_and(|at| !settling || at.elapsed().as_millis() >= SETTLE_MS) {
             return Ok(());
         }
         let failures = match pod {
-            Some(id) if !finished => deploy::scheduling_failures(client, &[id]).await?,
+            Some(id) if !finished => wait::scheduling_failures(client, &[id]).await?,
             _ => Vec::new(),
         };
         unschedulable_since = failures.first().and(unschedulable_since.or(Some(Instant::now())));
@@ -225,7 +210,7 @@ async fn wait_for_deployment(
             bail!("{}", failures.join("; "));
         }
         if !finished && started.elapsed().as_secs() >= timeout_s {
-            let state = status.as_ref().map_or("", |status| text(status, "status"));
+            let state = status.as_ref().map_or("", |status| status.status.as_str());
             let message = format!("still deploying {}", state.to_lowercase());
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
@@ -234,9 +219,9 @@ async fn wait_for_deployment(
 }
 
 /// Fetches the current status of a pod, or `None` if the pod no longer exists.
-async fn fetch_status(client: &Client, id: &str) -> Result<Option<Value>> {
-    match client.get(&format!("{}::status", pod_path(id))).await {
-        Ok(status) => Ok(Some(status)),
+async fn fetch_status(client: &Client, id: &str) -> Result<Option<PodStatus>> {
+    match client.pod_status(id).await {
+        Ok(response) => response.parse().map(Some),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -244,18 +229,18 @@ async fn fetch_status(client: &Client, id: &str) -> Result<Option<Value>> {
 
 /// Returns whether a pod has instances but no health checks, so that its containers count as
 /// healthy as soon as they run.
-fn is_unchecked(status: &Value) -> bool {
-    let containers = status.get("spec").map(|spec| items(spec, "containers")).unwrap_or_default();
-    !containers.iter().any(|container| container.get("healthCheck").is_some())
-        && !items(status, "instances").is_empty()
+fn is_unchecked(status: &PodStatus) -> bool {
+    !status.spec.containers.iter().any(|container| container.health_check.is_some())
+        && !status.instances.is_empty()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
 
-    fn status() -> Value {
-        json!({
+    fn status() -> PodStatus {
+        fixture(json!({
             "id": "/pair", "status": "DEGRADED", "message": "container b: it failed",
             "spec": {
                 "scaling": {"kind": "fixed", "instances": 2},
@@ -271,12 +256,12 @@ mod tests {
                 ]},
                 {"status": "PENDING", "containers": []}
             ]
-        })
+        }))
     }
 
     #[test]
     fn pods_are_listed() {
-        let text = table(&json!([status()])).render();
+        let text = table(&[status()]).render();
         let cells: Vec<&str> =
             text.lines().nth(1).unwrap_or_default().split_whitespace().take(5).collect();
         assert_eq!(cells, ["/pair", "degraded", "2", "1", "a,b"]);
@@ -287,9 +272,9 @@ mod tests {
     #[test]
     fn containers_are_listed_as_tasks() {
         let status = status();
-        let instance = &items(&status, "instances")[0];
+        let instance = &status.instances[0];
         let rows: Vec<Container> =
-            items(instance, "containers").iter().map(|c| container(&status, instance, c)).collect();
+            instance.containers.iter().map(|c| container(&status, instance, c)).collect();
         let a = &rows[0];
         assert_eq!((a.id.as_str(), a.pod.as_str()), ("pair.instance-1.a.1", "/pair"));
         assert_eq!((a.state.as_str(), a.health), ("running", "healthy"));

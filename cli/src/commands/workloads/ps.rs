@@ -2,17 +2,16 @@
 
 use super::{pods, stale};
 use crate::client::Client;
-use crate::commands::{GlobalArgs, list as items, text};
+use crate::client::marathon::Task;
+use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_core::model::AppId;
 use bramble_core::services::name_of;
-use bramble_protocol::native::{AgentView, TaskExitView};
+use bramble_protocol::native::TaskExitView;
 use bramble_protocol::timestamp;
 use clap::Args;
-use http::Method;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,35 +23,35 @@ pub struct PsArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
-    let (headers, response) = client.exchange(Method::GET, "/v2/tasks", b"").await?;
-    let stale = stale::reason(&headers);
+    let response = client.tasks().await?;
+    let stale = stale::reason(&response.headers);
     if let Some(reason) = &stale {
         stale::warn(reason);
     }
-    let exited = if args.all { exited(client).await? } else { Vec::new() };
+    let exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
     if global.json {
-        let mut response = response;
+        let mut json = response.json;
         if args.all {
-            response["ended"] = serde_json::to_value(&exited)?;
+            json["ended"] = serde_json::to_value(&exited)?;
         }
-        print_json(&response)?;
+        print_json(&json)?;
         return Ok(0);
     }
     let names = names(client).await;
     let mut table =
         Table::new(&["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"]);
-    for task in items(&response, "tasks") {
-        let ports: Vec<String> = items(task, "ports").iter().map(Value::to_string).collect();
+    for task in &response.parse()?.tasks {
+        let ports: Vec<String> = task.ports.iter().map(u16::to_string).collect();
         table.row(vec![
-            text(task, "id").into(),
-            text(task, "appId").into(),
+            task.id.clone(),
+            task.app_id.clone(),
             state(task),
             health(task).into(),
-            names.get(text(task, "slaveId")).cloned().unwrap_or_else(|| "-".into()),
-            text(task, "host").into(),
+            names.get(&task.slave_id).cloned().unwrap_or_else(|| "-".into()),
+            task.host.clone(),
             ports.join(","),
-            since(text(task, "startedAt")),
-            name_of(&AppId::new(text(task, "appId"))),
+            since(&task.started_at),
+            name_of(&AppId::new(task.app_id.as_str())),
         ]);
     }
     let containers = match pods::containers(client).await {
@@ -75,11 +74,6 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
         print(&format!("\n{}", exited_table(&exited).render()))?;
     }
     Ok(0)
-}
-
-async fn exited(client: &Client) -> Result<Vec<TaskExitView>> {
-    let response = client.get("/v1/bramble/ended").await?;
-    serde_json::from_value(response).context("failed to parse the list of exited tasks")
 }
 
 fn exited_table(exited: &[TaskExitView]) -> Table {
@@ -109,23 +103,22 @@ fn runs_before(task_id: &str) -> u32 {
 
 /// Maps agent IDs to node names. The map is empty if no master responds.
 async fn names(client: &Client) -> BTreeMap<String, String> {
-    let Ok(response) = client.get("/v1/bramble/agents").await else { return BTreeMap::new() };
-    let agents: Vec<AgentView> = serde_json::from_value(response).unwrap_or_default();
+    let Ok(response) = client.agents().await else { return BTreeMap::new() };
+    let agents = response.parse().unwrap_or_default();
     agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
 }
 
 /// Formats a task's state for display, such as `running`.
-pub(crate) fn state(task: &Value) -> String {
-    text(task, "state").trim_start_matches("TASK_").to_lowercase()
+pub(crate) fn state(task: &Task) -> String {
+    task.state.trim_start_matches("TASK_").to_lowercase()
 }
 
-pub(crate) fn health(task: &Value) -> &'static str {
-    let results = items(task, "healthCheckResults");
+pub(crate) fn health(task: &Task) -> &'static str {
+    let results = &task.health_check_results;
     if results.is_empty() {
         return "-";
     }
-    let alive = |result: &Value| result.get("alive").and_then(Value::as_bool) == Some(true);
-    if results.iter().all(alive) { "healthy" } else { "unhealthy" }
+    if results.iter().all(|result| result.alive) { "healthy" } else { "unhealthy" }
 }
 
 /// Formats the time elapsed since an API timestamp.

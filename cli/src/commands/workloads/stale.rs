@@ -5,7 +5,7 @@ use crate::output::note;
 use anyhow::Error;
 use bramble_protocol::native::AlertView;
 use http::header::WARNING;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, StatusCode};
 
 /// Marks a response served from the node's local data.
 const STALE_HEADER: &str = "x-bramble-stale";
@@ -34,8 +34,8 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
         }
         _ => return error,
     };
-    match client.exchange(Method::GET, "/v2/tasks", b"").await {
-        Ok((headers, _)) if reason(&headers).is_some() => {
+    match client.tasks().await {
+        Ok(response) if reason(&response.headers).is_some() => {
             let remedy = AlertView::no_quorum(&message).remedy;
             let message = format!(
                 "{message}; `bramble ps` shows this node's local tasks\nIf the cluster has \

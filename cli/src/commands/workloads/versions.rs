@@ -1,51 +1,46 @@
 //! `versions`: lists an app's versions and marks the default target of `rollback`.
 
-use super::why;
 use crate::client::Client;
-use crate::commands::{GlobalArgs, app_path, list, number, text};
-use crate::output::{print, print_json};
+use crate::client::marathon::App;
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct VersionsArgs {
     /// App ID (the leading slash is optional)
-    #[arg(value_parser = crate::commands::name)]
+    #[arg(value_parser = crate::commands::args::name)]
     pub(crate) app: String,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Result<u8> {
-    let path = format!("{}/versions", app_path(&args.app));
-    let response = client.get(&path).await?;
-    if global.json {
-        print_json(&response)?;
+    let Some(list) = global.print_or_parse(client.app_versions(&args.app).await?)? else {
         return Ok(0);
-    }
-    let target = why::fetch(client, &args.app).await?;
-    let target = target.get("wayBack").map(|target| text(target, "version")).unwrap_or_default();
+    };
+    let why = client.why(&args.app).await?.parse().unwrap_or_default();
+    let target = why.way_back.unwrap_or_default().version;
     let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
-    for (index, version) in list(&response, "versions").iter().filter_map(Value::as_str).enumerate()
-    {
-        let app = client.get(&format!("{path}/{version}")).await?;
+    for (index, version) in list.versions.into_iter().enumerate() {
+        let app = client.app_version(&args.app, &version).await?.parse()?;
         let note = match index {
             0 => "current",
             _ if version == target => "rollback target",
             _ => "",
         };
-        let instances = number(&app, "instances").to_string();
-        table.row(vec![version.into(), instances, image_or_command(&app), note.into()]);
+        let instances = app.instances.to_string();
+        table.row(vec![version, instances, image_or_command(&app), note.into()]);
     }
     print(&table.render())?;
     Ok(0)
 }
 
 /// Returns the app's image, or else its command, truncated to one short line.
-fn image_or_command(app: &Value) -> String {
+fn image_or_command(app: &App) -> String {
     const CHARS_MAX: usize = 50;
-    let image = app.pointer("/container/docker/image").and_then(Value::as_str);
-    let line = image.unwrap_or_else(|| text(app, "cmd")).lines().next().unwrap_or_default();
+    let image = app.container.docker.image.as_deref();
+    let line = image.unwrap_or(&app.cmd).lines().next().unwrap_or_default();
     match line.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}...", &line[..end]),
         None => line.into(),
@@ -55,6 +50,7 @@ fn image_or_command(app: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fixture;
     use serde_json::json;
 
     #[test]
@@ -66,7 +62,7 @@ mod tests {
             (json!({"args": ["a"]}), ""),
             (json!({ "cmd": long }), &format!("{}...", &long[..50])),
         ] {
-            assert_eq!(image_or_command(&app), expected);
+            assert_eq!(image_or_command(&fixture(app)), expected);
         }
     }
 }

@@ -1,15 +1,14 @@
 //! `why`: diagnoses an app or job and suggests fixes.
 
 use crate::client::Client;
+use crate::commands::args::GlobalArgs;
 use crate::commands::batch::jobs;
-use crate::commands::deployment::rollouts;
-use crate::commands::{GlobalArgs, encode};
-use crate::output::{print, print_json};
+use crate::commands::wait;
+use crate::output::print;
 use crate::table::age;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use clap::Args;
-use serde_json::Value;
 
 /// How long a task exit still counts as a problem, in seconds.
 const RECENT_EXIT_S: u64 = 300;
@@ -21,34 +20,24 @@ pub struct WhyArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<u8> {
-    let response = match fetch(client, &args.app).await {
+    let response = match client.why(&args.app).await {
         Err(error) => match jobs::explain(client, global, &args.app).await? {
             true => return Ok(0),
-            false => return Err(error),
+            false => return Err(error.into()),
         },
         response => response?,
     };
-    if global.json {
-        print_json(&response)?;
-        return Ok(0);
-    }
-    let why: Why = serde_json::from_value(response).context("failed to parse the response")?;
+    let Some(why) = global.print_or_parse(response)? else { return Ok(0) };
     let mut text = render(&why);
     if !why.deployments.is_empty() {
-        let all = rollouts::in_progress(client).await?;
+        let all = client.rollouts().await?.parse()?;
         let affecting = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
         affecting
-            .flat_map(rollouts::promotion_prompts)
+            .flat_map(wait::promotion_prompts)
             .for_each(|line| text.push_str(&format!("{line}\n")));
     }
     print(&text)?;
     Ok(0)
-}
-
-/// Fetches the API's diagnosis of an app.
-pub(crate) async fn fetch(client: &Client, app: &str) -> Result<Value> {
-    let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
-    Ok(client.get(&path).await?)
 }
 
 /// Renders the diagnosis, one fact per line.

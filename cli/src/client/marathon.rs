@@ -1,0 +1,215 @@
+//! Response types of Marathon's endpoints, limited to the fields that the CLI reads. Every field
+//! may be absent or null, so that the CLI works with older and newer servers.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Number;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AppList {
+    pub apps: Vec<App>,
+}
+
+/// `app` is absent if the ID selects another resource below `/v2/apps`, such as `web/tasks`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AppEnvelope {
+    pub app: Option<App>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct App {
+    pub id: String,
+    pub cmd: String,
+    pub instances: u64,
+    pub cpus: Option<Number>,
+    pub mem: Option<Number>,
+    pub container: Container,
+    pub port_definitions: Vec<PortDefinition>,
+    pub health_checks: Vec<IgnoredAny>,
+    pub labels: BTreeMap<String, String>,
+    pub version: String,
+    pub version_info: VersionInfo,
+    pub tasks_running: u64,
+    pub tasks_healthy: u64,
+    pub tasks_unhealthy: u64,
+    pub deployments: Vec<Deployment>,
+    pub tasks: Vec<Task>,
+    pub last_task_failure: Option<TaskFailure>,
+}
+
+impl App {
+    /// Returns the service ports of the app's port mappings and port definitions.
+    pub fn service_ports(&self) -> impl Iterator<Item = u16> {
+        let mapped = self.container.port_mappings.iter().filter_map(|mapping| mapping.service_port);
+        mapped.chain(self.port_definitions.iter().filter_map(|definition| definition.port))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Container {
+    pub docker: Docker,
+    pub port_mappings: Vec<PortMapping>,
+    pub volumes: Vec<Volume>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Docker {
+    pub image: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PortMapping {
+    pub service_port: Option<u16>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PortDefinition {
+    pub port: Option<u16>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Volume {
+    pub persistent: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VersionInfo {
+    pub last_config_change_at: String,
+}
+
+/// An app's versions, newest first.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct VersionList {
+    pub versions: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Group {
+    pub apps: Vec<App>,
+    pub groups: Vec<Group>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Deployment {
+    pub id: String,
+}
+
+/// The response to a change. A new app lists its `deployments` instead of a `deployment_id`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DeploymentResult {
+    pub version: String,
+    pub deployment_id: String,
+    pub deployments: Vec<Deployment>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct TaskList {
+    pub tasks: Vec<Task>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Task {
+    pub id: String,
+    pub app_id: String,
+    pub slave_id: String,
+    pub host: String,
+    pub ports: Vec<u16>,
+    pub service_ports: Vec<u16>,
+    pub state: String,
+    pub started_at: String,
+    pub version: String,
+    pub health_check_results: Vec<HealthCheckResult>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct HealthCheckResult {
+    pub alive: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct TaskFailure {
+    pub version: String,
+    pub state: String,
+    pub host: String,
+    pub message: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    pub id: String,
+    pub scaling: PodScaling,
+    pub containers: Vec<PodContainer>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodScaling {
+    pub instances: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodContainer {
+    pub name: String,
+    pub health_check: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodStatus {
+    pub id: String,
+    pub spec: Pod,
+    pub status: String,
+    pub message: String,
+    pub instances: Vec<PodInstanceStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodInstanceStatus {
+    pub status: String,
+    pub agent_id: String,
+    pub agent_hostname: String,
+    pub containers: Vec<ContainerStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ContainerStatus {
+    pub container_id: String,
+    pub status: String,
+    pub status_since: String,
+    pub conditions: Vec<ContainerCondition>,
+    pub endpoints: Vec<EndpointStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ContainerCondition {
+    pub value: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct EndpointStatus {
+    pub allocated_host_port: Option<u16>,
+}

@@ -1,0 +1,289 @@
+//! Typed requests to bramble's own endpoints under `/v1/bramble`, and to the Chronos job endpoint.
+
+use super::Client;
+use super::marathon::DeploymentResult;
+use super::paths::{self, encode};
+use super::response::{ApiResponse, ApiResult};
+use bramble_protocol::native::{
+    AgentPatch, AgentView, AppHistory, DeploymentView, DrainView, HostCertificates, HttpsAuthority,
+    ImageView, JobDetails, JobSummary, LocalNode, MasterView, NewToken, NodeUsageView, OsView,
+    RemovedNode, RunStarted, SecretView, Secrets, Status, TaskExitView, Token, UserView, Users,
+    VolumeView, WhoAmI, Why,
+};
+use http::Method;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+impl Client {
+    async fn native<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> ApiResult<T> {
+        let (headers, json) = self.exchange(method, path, body).await?;
+        Ok(ApiResponse::strict(headers, json))
+    }
+
+    pub async fn status(&self) -> ApiResult<Status> {
+        Ok(self.native(Method::GET, "/v1/bramble/status", None).await?.with_subject("status"))
+    }
+
+    /// Returns the node that receives the request, even if it is not the leader.
+    pub async fn local_node(&self) -> ApiResult<LocalNode> {
+        self.native(Method::GET, "/v1/bramble/node", None).await
+    }
+
+    pub async fn remove_node(&self, name: &str) -> ApiResult<RemovedNode> {
+        let path = format!("/v1/bramble/nodes/{}", encode(name));
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    pub async fn masters(&self) -> ApiResult<Vec<MasterView>> {
+        Ok(self.native(Method::GET, "/v1/bramble/masters", None).await?.with_subject("master list"))
+    }
+
+    pub async fn agents(&self) -> ApiResult<Vec<AgentView>> {
+        self.native(Method::GET, "/v1/bramble/agents", None).await
+    }
+
+    pub async fn agent(&self, name: &str) -> ApiResult<AgentView> {
+        self.native(Method::GET, &paths::agent(name), None).await
+    }
+
+    pub async fn update_agent(&self, name: &str, patch: &AgentPatch) -> ApiResult<AgentView> {
+        self.native(Method::PATCH, &paths::agent(name), Some(&json!(patch))).await
+    }
+
+    pub async fn drain_status(&self, agent: &str) -> ApiResult<DrainView> {
+        let path = format!("{}/drain", paths::agent(agent));
+        self.native(Method::GET, &path, None).await
+    }
+
+    pub async fn drain(&self, agent: &str) -> ApiResult<DrainView> {
+        let path = format!("{}/drain", paths::agent(agent));
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn undrain(&self, agent: &str) -> ApiResult<DrainView> {
+        let path = format!("{}/drain", paths::agent(agent));
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    pub async fn os_images(&self) -> ApiResult<Vec<OsView>> {
+        self.native(Method::GET, "/v1/bramble/os", None).await
+    }
+
+    pub async fn os_image(&self, agent: &str) -> ApiResult<OsView> {
+        let path = format!("{}/os", paths::agent(agent));
+        self.native(Method::GET, &path, None).await
+    }
+
+    /// Reboots a node into its spare slot. With `self_confirm`, the node confirms the new image
+    /// itself. With `stay_drained`, it is not undrained afterwards.
+    pub async fn try_os_image(
+        &self,
+        agent: &str,
+        self_confirm: bool,
+        stay_drained: bool,
+    ) -> ApiResult<IgnoredAny> {
+        let path =
+            format!("{}/os/try?alone={self_confirm}&drained={stay_drained}", paths::agent(agent));
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn confirm_os_image(&self, agent: &str) -> ApiResult<IgnoredAny> {
+        let path = format!("{}/os/confirm", paths::agent(agent));
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn usage(&self) -> ApiResult<Vec<NodeUsageView>> {
+        self.native(Method::GET, "/v1/bramble/usage", None).await
+    }
+
+    pub async fn join_token(&self) -> ApiResult<Token> {
+        Ok(self.native(Method::GET, "/v1/bramble/token", None).await?.with_subject("token"))
+    }
+
+    pub async fn rotate_join_token(&self) -> ApiResult<Token> {
+        Ok(self.native(Method::POST, "/v1/bramble/token/rotate", None).await?.with_subject("token"))
+    }
+
+    pub async fn settings(&self) -> ApiResult<Map<String, Value>> {
+        self.native(Method::GET, "/v1/bramble/settings", None).await
+    }
+
+    pub async fn update_settings(&self, changes: &Value) -> ApiResult<Map<String, Value>> {
+        self.native(Method::PATCH, "/v1/bramble/settings", Some(changes)).await
+    }
+
+    pub async fn why(&self, app: &str) -> ApiResult<Why> {
+        let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
+        self.native(Method::GET, &path, None).await
+    }
+
+    pub async fn history(&self, app: &str) -> ApiResult<AppHistory> {
+        let path = format!("/v1/bramble/history/{}", encode(app.trim_start_matches('/')));
+        self.native(Method::GET, &path, None).await
+    }
+
+    pub async fn exited_tasks(&self) -> ApiResult<Vec<TaskExitView>> {
+        Ok(self
+            .native(Method::GET, "/v1/bramble/ended", None)
+            .await?
+            .with_subject("list of exited tasks"))
+    }
+
+    /// Returns the deployments in progress, with the phase of each app.
+    pub async fn rollouts(&self) -> ApiResult<Vec<DeploymentView>> {
+        Ok(self
+            .native(Method::GET, "/v1/bramble/deployments", None)
+            .await?
+            .with_subject("deployment list"))
+    }
+
+    /// Sends the `action` `promote` or `withdraw` to a deployment.
+    pub async fn decide_rollout(&self, id: &str, action: &str) -> ApiResult<DeploymentResult> {
+        let path = format!("/v1/bramble/deployments/{id}/{action}");
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn jobs(&self) -> ApiResult<Vec<JobSummary>> {
+        self.native(Method::GET, "/v1/bramble/jobs", None).await
+    }
+
+    pub async fn job(&self, name: &str) -> ApiResult<JobDetails> {
+        self.native(Method::GET, &paths::job(name), None).await
+    }
+
+    /// Returns a job's definition in the Chronos format.
+    pub async fn job_definition(&self, name: &str) -> ApiResult<IgnoredAny> {
+        let path = format!("/v1/scheduler/job/{}", encode(name));
+        self.native(Method::GET, &path, None).await
+    }
+
+    pub async fn validate_job(&self, name: &str, job: &Value) -> ApiResult<IgnoredAny> {
+        let path = format!("{}?dryRun=true", paths::job(name));
+        self.native(Method::PUT, &path, Some(job)).await
+    }
+
+    pub async fn put_job(&self, name: &str, job: &Value) -> ApiResult<JobSummary> {
+        self.native(Method::PUT, &paths::job(name), Some(job)).await
+    }
+
+    pub async fn set_job_disabled(&self, name: &str, disabled: bool) -> ApiResult<IgnoredAny> {
+        self.native(Method::PATCH, &paths::job(name), Some(&json!({ "disabled": disabled }))).await
+    }
+
+    pub async fn remove_job(&self, name: &str) -> ApiResult<IgnoredAny> {
+        self.native(Method::DELETE, &paths::job(name), None).await
+    }
+
+    /// Starts a run of a job. `arguments` must be shell-quoted.
+    pub async fn start_run(&self, job: &str, arguments: &str) -> ApiResult<RunStarted> {
+        let path = format!("{}/runs?arguments={}", paths::job(job), encode(arguments));
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn start_one_off_run(&self, app: &Value) -> ApiResult<RunStarted> {
+        self.native(Method::POST, "/v1/bramble/runs", Some(app)).await
+    }
+
+    pub async fn kill_runs(&self, job: &str) -> ApiResult<IgnoredAny> {
+        let path = format!("{}/runs", paths::job(job));
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    pub async fn images(&self) -> ApiResult<Vec<ImageView>> {
+        Ok(self.native(Method::GET, "/v1/bramble/images", None).await?.with_subject("image list"))
+    }
+
+    /// Removes an image. The response maps each removed image to the agents that had it.
+    pub async fn remove_image(
+        &self,
+        name: &str,
+        force: bool,
+    ) -> ApiResult<BTreeMap<String, Vec<String>>> {
+        let path = format!("/v1/bramble/images/{}?force={force}", encode(name));
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    /// Like [`Client::remove_image`], for all unused images.
+    pub async fn prune_images(&self) -> ApiResult<BTreeMap<String, Vec<String>>> {
+        self.native(Method::DELETE, "/v1/bramble/images", None).await
+    }
+
+    pub async fn volumes(&self) -> ApiResult<Vec<VolumeView>> {
+        Ok(self.native(Method::GET, "/v1/bramble/volumes", None).await?.with_subject("volume list"))
+    }
+
+    pub async fn remove_volume(&self, id: &str) -> ApiResult<IgnoredAny> {
+        let path = format!("/v1/bramble/volumes/{}", encode(id));
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    pub async fn https_ca(&self) -> ApiResult<HttpsAuthority> {
+        self.native(Method::GET, "/v1/bramble/https-authority", None).await
+    }
+
+    pub async fn certificates(&self) -> ApiResult<HostCertificates> {
+        self.native(Method::GET, "/v1/bramble/certificates", None).await
+    }
+
+    pub async fn secrets(&self) -> ApiResult<Secrets> {
+        Ok(self.native(Method::GET, "/v1/bramble/secrets", None).await?.with_subject("secret list"))
+    }
+
+    pub async fn remove_secret(&self, name: &str, force: bool) -> ApiResult<SecretView> {
+        let path = format!("{}{}", paths::secret(name), if force { "?force=true" } else { "" });
+        self.native(Method::DELETE, &path, None).await
+    }
+
+    pub async fn whoami(&self) -> ApiResult<WhoAmI> {
+        self.native(Method::GET, "/v1/bramble/whoami", None).await
+    }
+
+    pub async fn users(&self) -> ApiResult<Users> {
+        Ok(self.native(Method::GET, "/v1/bramble/users", None).await?.with_subject("user list"))
+    }
+
+    pub async fn put_user(&self, name: &str, change: &Value) -> ApiResult<UserView> {
+        self.native(Method::PUT, &paths::user(name), Some(change)).await
+    }
+
+    pub async fn update_own_user(&self, change: &Value) -> ApiResult<IgnoredAny> {
+        self.native(Method::PUT, "/v1/bramble/whoami", Some(change)).await
+    }
+
+    pub async fn remove_user(&self, name: &str) -> ApiResult<IgnoredAny> {
+        self.native(Method::DELETE, &paths::user(name), None).await
+    }
+
+    /// Creates a token for `owner`, or for the caller if `owner` is `None`.
+    pub async fn create_token(
+        &self,
+        owner: Option<&str>,
+        name: &str,
+        options: &Value,
+    ) -> ApiResult<NewToken> {
+        self.native(Method::PUT, &paths::token(owner, name), Some(options)).await
+    }
+
+    /// Revokes a token of `owner`, or of the caller if `owner` is `None`.
+    pub async fn revoke_token(&self, owner: Option<&str>, name: &str) -> ApiResult<IgnoredAny> {
+        self.native(Method::DELETE, &paths::token(owner, name), None).await
+    }
+
+    /// Returns a user list with only the caller, which does not require the admin role.
+    pub async fn own_user(&self) -> ApiResult<Users> {
+        let (headers, user) = self.exchange(Method::GET, "/v1/bramble/whoami/tokens", None).await?;
+        Ok(ApiResponse::strict(headers, json!({ "users": [user] })).with_subject("user list"))
+    }
+
+    pub async fn put_secret(&self, name: &str, value: &[u8]) -> ApiResult<SecretView> {
+        let (path, content_type) = (paths::secret(name), "application/octet-stream");
+        let (headers, json) = self.request_json(Method::PUT, &path, content_type, value).await?;
+        Ok(ApiResponse::strict(headers, json))
+    }
+}
