@@ -19,9 +19,11 @@ const TEMPERATURES: std::ops::RangeInclusive<i64> = -40_000..=150_000;
 /// The unit of the `stat` file, regardless of the disk's sector size.
 const SECTOR_BYTES: u64 = 512;
 const GIB: u64 = 1 << 30;
-/// A disk is nearly full with fewer free bytes than this, or with less than this fraction free.
-const DISK_LEFT_LOW: u64 = 512 * BYTES_PER_MIB;
-const DISK_PART_LOW: u64 = 20;
+/// A disk is nearly full if less than one twentieth of it is free. The threshold is clamped to this
+/// range, so that a large disk with many gigabytes left raises no alert.
+const DISK_LOW_DIVISOR: u64 = 20;
+const DISK_LOW_BYTES_MIN: u64 = 512 * BYTES_PER_MIB;
+const DISK_LOW_BYTES_MAX: u64 = 2 * GIB;
 /// Free space is reported in steps of this size.
 const DISK_STEP: u64 = 32 * BYTES_PER_MIB;
 /// Block devices that are not disks.
@@ -57,9 +59,12 @@ fn disk_left(data: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(data).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
     let (left, all) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
-    let little = left < DISK_LEFT_LOW || left < all / DISK_PART_LOW;
     // Round down to a step, because every change is sent to the leader.
-    little.then(|| left / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
+    is_nearly_full(left, all).then(|| left / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
+}
+
+fn is_nearly_full(free_bytes: u64, total_bytes: u64) -> bool {
+    free_bytes < (total_bytes / DISK_LOW_DIVISOR).clamp(DISK_LOW_BYTES_MIN, DISK_LOW_BYTES_MAX)
 }
 
 /// Returns the temperature of the hottest thermal zone, or the hottest sensor if there are no
@@ -119,4 +124,17 @@ pub(super) fn written(sysfs: &Sysfs) -> Option<u64> {
 fn page_bytes() -> u64 {
     let size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE);
     size.ok().flatten().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearly_full_threshold_scales_with_the_disk_up_to_a_limit() {
+        for (total_gib, threshold_mib) in [(4, 512), (20, 1024), (252, 2048), (4000, 2048)] {
+            let (total, threshold) = (total_gib * GIB, threshold_mib * BYTES_PER_MIB);
+            assert!(is_nearly_full(threshold - 1, total) && !is_nearly_full(threshold, total));
+        }
+    }
 }
