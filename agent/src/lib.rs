@@ -18,6 +18,7 @@ mod host_monitor;
 pub mod images;
 pub mod inventory;
 pub mod ledger;
+mod log_index;
 pub mod network;
 mod offers;
 pub mod peers;

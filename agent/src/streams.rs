@@ -87,9 +87,10 @@ impl Streams {
         receive: RecvStream,
     ) -> Result<(), StreamError> {
         match request {
-            StreamRequest::Logs { task_id, stderr, follow, tail_lines } => {
+            StreamRequest::Logs { task_id, stderr, follow, tail_lines, since, timestamps } => {
                 let name = if stderr { "stderr" } else { "stdout" };
-                let wanted = logs::LogRequest { task_id, name, follow, tail_lines };
+                let wanted =
+                    logs::LogRequest { task_id, name, follow, tail_lines, since, timestamps };
                 let reader_left = send.stopped();
                 let serve = logs::serve(&self.sandboxes, &self.roster, wanted, send);
                 tokio::select! {

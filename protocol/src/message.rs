@@ -316,6 +316,12 @@ pub enum StreamRequest {
         follow: bool,
         /// Number of trailing lines to return. `None` returns all available lines.
         tail_lines: Option<u32>,
+        /// Omit lines written before this time.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        since: Option<bramble_core::model::Time>,
+        /// Prefix each line with the time at which it was written.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        timestamps: bool,
     },
     /// After the reply, the master sends [`ExecInput`] frames and the agent sends [`ExecOutput`]
     /// frames.

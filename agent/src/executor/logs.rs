@@ -1,6 +1,8 @@
 //! A sandbox log file with size-based rotation. A full disk must never fail or block the caller,
 //! and symlinks that the task creates in its sandbox must never be followed.
 
+use crate::log_index::{self, IndexWriter};
+use bramble_core::model::Time;
 use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::Mode;
 use std::fs::File;
@@ -8,6 +10,7 @@ use std::io::Write;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Smallest rotation size in bytes, so that a misconfigured node does not rotate on every line.
 pub const LOG_BYTES_MIN: u64 = 4096;
@@ -17,6 +20,9 @@ pub struct LogFile {
     name: &'static str,
     rotated: &'static str,
     file: Option<File>,
+    index: Option<IndexWriter>,
+    /// Whether the last byte written was not a newline.
+    mid_line: bool,
     written: u64,
     limit: u64,
 }
@@ -29,6 +35,8 @@ impl LogFile {
             name,
             rotated,
             file: None,
+            index: None,
+            mid_line: false,
             written: 0,
             limit: limit.max(LOG_BYTES_MIN),
         };
@@ -38,15 +46,17 @@ impl LogFile {
 
     /// Appends bytes, rotating first if they do not fit. Bytes that cannot be written are dropped.
     pub fn append(&mut self, bytes: &[u8]) {
-        if self.written.saturating_add(bytes.len() as u64) > self.limit {
+        // If the task has deleted the file, further writes to it would be lost. If the task has
+        // truncated it or written to it, the size has changed.
+        match self.file.as_ref().and_then(|file| file.metadata().ok()) {
+            Some(metadata) if metadata.nlink() > 0 => self.written = metadata.len(),
+            _ => self.reopen(),
+        }
+        let index_bytes = self.index.as_ref().map_or(0, IndexWriter::bytes);
+        if self.written.saturating_add(bytes.len() as u64).max(index_bytes) > self.limit {
             self.rotate();
         }
-        if self.is_unlinked() {
-            self.file = None;
-        }
-        if self.file.is_none() {
-            self.reopen();
-        }
+        self.index_first_line(bytes);
         let Some(file) = &mut self.file else { return };
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -63,26 +73,30 @@ impl LogFile {
         }
     }
 
-    /// Returns whether the task has deleted the file, in which case further writes would be lost.
-    fn is_unlinked(&self) -> bool {
-        let found = self.file.as_ref().and_then(|f| f.metadata().ok());
-        found.is_some_and(|meta| meta.nlink() == 0)
+    /// Records the time of the first line that starts in `bytes`. This precedes the write, so that a
+    /// reader finds a time for every line that it sees.
+    fn index_first_line(&mut self, bytes: &[u8]) {
+        let start = match self.mid_line {
+            true => bytes.iter().position(|byte| *byte == b'\n').map(|newline| newline + 1),
+            false => Some(0),
+        };
+        self.mid_line = bytes.last().map_or(self.mid_line, |byte| *byte != b'\n');
+        if let (Some(index), Some(start)) = (&mut self.index, start.filter(|at| *at < bytes.len()))
+        {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            index.record(self.written + start as u64, Time(now.as_millis() as u64));
+        }
     }
 
     fn rotate(&mut self) {
-        // If the task has truncated the file, it may not need rotating.
-        let real = self.file.as_ref().and_then(|f| f.metadata().ok()).map_or(0, |m| m.len());
-        if real < self.written {
-            self.written = real;
-            if real < self.limit / 2 {
-                return;
-            }
-        }
         if let Some(sandbox) = &self.sandbox {
             let dir = Some(sandbox.as_raw_fd());
             match renameat(dir, self.name, dir, self.rotated) {
                 // ENOENT means the task has moved the file, so there is nothing to rename.
-                Ok(()) | Err(nix::Error::ENOENT) => {}
+                Ok(()) | Err(nix::Error::ENOENT) => {
+                    let [from, to] = [self.name, self.rotated].map(log_index::file_name);
+                    let _absent = renameat(dir, from.as_str(), dir, to.as_str());
+                }
                 Err(_) if self.file.is_none() => {}
                 Err(_) => {
                     // Truncate instead: losing old lines is better than unbounded growth.
@@ -92,32 +106,34 @@ impl LogFile {
                 }
             }
         }
-        self.file = None;
         self.reopen();
     }
 
     fn reopen(&mut self) {
-        let Some(sandbox) = &self.sandbox else { return };
-        let flags = OFlag::O_WRONLY
+        self.file = self.open_for_append(self.name, OFlag::O_WRONLY);
+        let metadata = self.file.as_ref().and_then(|file| file.metadata().ok());
+        self.written = metadata.as_ref().map_or(0, |metadata| metadata.len());
+        self.index = metadata.and_then(|metadata| {
+            let file = self.open_for_append(&log_index::file_name(self.name), OFlag::O_RDWR)?;
+            Some(IndexWriter::new(file, metadata.ino()))
+        });
+    }
+
+    fn open_for_append(&self, name: &str, access: OFlag) -> Option<File> {
+        let flags = access
             | OFlag::O_APPEND
             | OFlag::O_CREAT
             | OFlag::O_NOFOLLOW
             | OFlag::O_CLOEXEC
             | OFlag::O_NONBLOCK;
         let mode = Mode::S_IRUSR | Mode::S_IWUSR | Mode::S_IRGRP | Mode::S_IROTH;
-        let Ok(fd) = openat(Some(sandbox.as_raw_fd()), self.name, flags, mode) else { return };
-        // SAFETY: openat just gave us this descriptor, nobody else owns it.
+        let fd = openat(Some(self.sandbox.as_ref()?.as_raw_fd()), name, flags, mode).ok()?;
+        // SAFETY: openat has just returned this descriptor, so nothing else owns it.
         #[allow(unsafe_code)]
         let file = unsafe { File::from_raw_fd(fd) };
-        match file.metadata() {
-            // Accept only regular files. A pipe or device created by the task could block or
-            // redirect the output.
-            Ok(meta) if meta.is_file() => {
-                self.written = meta.len();
-                self.file = Some(file);
-            }
-            _ => self.file = None,
-        }
+        // Accept only regular files. A pipe or device created by the task could block or redirect
+        // the output.
+        file.metadata().is_ok_and(|metadata| metadata.is_file()).then_some(file)
     }
 }
 

@@ -4,6 +4,9 @@
 //! The task can modify these files, so they are untrusted: symlinks are not followed, and only
 //! regular files are read.
 
+use crate::log_index::{self, IndexReader};
+use bramble_core::model::Time;
+use bramble_protocol::timestamp;
 use nix::fcntl::OFlag;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -40,6 +43,7 @@ struct LogSegment {
     path: PathBuf,
     file: File,
     inode: u64,
+    index: Option<IndexReader>,
 }
 
 impl LogSegment {
@@ -61,7 +65,7 @@ impl LogSegment {
         if !found.is_file() {
             return Err(LogError::NotAFile { path: path.to_path_buf() });
         }
-        Ok(Some(LogSegment { path: path.to_path_buf(), file, inode: found.ino() }))
+        Ok(Some(LogSegment { path: path.to_path_buf(), file, inode: found.ino(), index: None }))
     }
 
     fn length(&self) -> Result<u64, LogError> {
@@ -72,11 +76,63 @@ impl LogSegment {
         self.file.seek(SeekFrom::Start(to)).map(drop).map_err(|source| self.failed(source))
     }
 
+    fn position(&mut self) -> Result<u64, LogError> {
+        self.file.stream_position().map_err(|source| self.failed(source))
+    }
+
+    /// Returns the file's index, if it has one. A rotation may have renamed both since the file was
+    /// opened.
+    fn index(&mut self) -> Option<&mut IndexReader> {
+        if self.index.is_none() {
+            let name = self.path.file_stem()?.to_str()?;
+            self.index = [name, &format!("{name}.1")].into_iter().find_map(|name| {
+                let path = self.path.with_file_name(log_index::file_name(name));
+                IndexReader::new(LogSegment::open(&path).ok()??.file, self.inode)
+            });
+        }
+        self.index.as_mut()
+    }
+
+    /// Skips the lines written before `time`, and returns whether any line remains. A file without
+    /// an index is skipped only if it has not been modified since.
+    fn skip_before(&mut self, time: Time) -> Result<bool, LogError> {
+        let length = self.length()?;
+        let modified_s = self.file.metadata().map_or(0, |metadata| metadata.mtime().unsigned_abs());
+        let first = match self.index() {
+            Some(index) => index.first_line_since(time),
+            None => (modified_s >= time.0 / 1000).then_some(0),
+        };
+        let position = self.position()?.max(first.unwrap_or(length).min(length));
+        self.seek(position)?;
+        Ok(first.is_some())
+    }
+
+    /// Like [`Self::read`], but prefixes each line with its time if `stamps` is set.
+    fn read_stamped(&mut self, stamps: &mut Option<LineState>) -> Result<Vec<u8>, LogError> {
+        let chunk = self.read()?;
+        let Some(LineState { mid_line }) = stamps.as_mut().filter(|_| !chunk.is_empty()) else {
+            return Ok(chunk);
+        };
+        let mut offset = self.position()? - chunk.len() as u64;
+        let mut index = self.index();
+        let mut stamped = Vec::with_capacity(chunk.len() * 2);
+        for line in chunk.split_inclusive(|byte| *byte == b'\n') {
+            if !*mid_line && let Some(time) = index.as_mut().and_then(|index| index.time_of(offset))
+            {
+                stamped.extend(timestamp::format(time).bytes().chain([b' ']));
+            }
+            stamped.extend(line);
+            *mid_line = !line.ends_with(b"\n");
+            offset += line.len() as u64;
+        }
+        Ok(stamped)
+    }
+
     /// Reads from the current position, and returns nothing at EOF. A truncated file is reread from
     /// the start.
     fn read(&mut self) -> Result<Vec<u8>, LogError> {
-        let at = self.file.stream_position().map_err(|source| self.failed(source))?;
-        if self.length()? < at {
+        if self.length()? < self.position()? {
+            self.index = None;
             self.seek(0)?;
         }
         let mut chunk = vec![0; CHUNK_BYTES];
@@ -124,11 +180,19 @@ impl LogSegment {
     }
 }
 
+/// Whether the last chunk ended within a line, which then needs no second timestamp.
+#[derive(Default)]
+struct LineState {
+    mid_line: bool,
+}
+
 /// Reads one log from a chosen position, across rotations. All methods block.
 pub struct LogReader {
     current: PathBuf,
     rotated: Option<LogSegment>,
     part: Option<LogSegment>,
+    /// Set if lines are prefixed with their time.
+    stamps: Option<LineState>,
 }
 
 impl LogReader {
@@ -159,7 +223,25 @@ impl LogReader {
                 wanted -= found;
             }
         }
-        Ok(Self { current, rotated, part })
+        Ok(Self { current, rotated, part, stamps: None })
+    }
+
+    /// Skips the lines that were written before `time`.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn skip_before(&mut self, time: Time) -> Result<(), LogError> {
+        for segment in [&mut self.rotated, &mut self.part].into_iter().flatten() {
+            if segment.skip_before(time)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prefixes each line with the time at which it was written, if that was recorded.
+    pub fn enable_timestamps(&mut self) {
+        self.stamps = Some(LineState::default());
     }
 
     /// Returns the next chunk, or nothing at the end of the log. Call again later to follow the
@@ -169,7 +251,7 @@ impl LogReader {
     /// A file cannot be read.
     pub fn read(&mut self) -> Result<Vec<u8>, LogError> {
         if let Some(rotated) = &mut self.rotated {
-            let bytes = rotated.read()?;
+            let bytes = rotated.read_stamped(&mut self.stamps)?;
             if !bytes.is_empty() {
                 return Ok(bytes);
             }
@@ -182,14 +264,14 @@ impl LogReader {
             (new, _) => new,
         };
         if let Some(part) = &mut self.part {
-            let bytes = part.read()?;
+            let bytes = part.read_stamped(&mut self.stamps)?;
             if !bytes.is_empty() || turned.is_none() {
                 return Ok(bytes);
             }
         }
         match turned {
             Some(mut part) => {
-                let bytes = part.read()?;
+                let bytes = part.read_stamped(&mut self.stamps)?;
                 self.part = Some(part);
                 Ok(bytes)
             }
@@ -293,5 +375,41 @@ mod tests {
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRUSR).unwrap();
         let refused = LogReader::open(sandbox.path(), "stderr", None);
         assert!(matches!(refused, Err(LogError::NotAFile { .. })));
+    }
+
+    /// Writes a log whose lines start at the given offsets and times.
+    fn write_indexed(sandbox: &Path, name: &str, text: &str, lines: &[(u64, u64)]) {
+        fs::write(sandbox.join(name), text).unwrap();
+        let path = sandbox.join(log_index::file_name(name));
+        let file = File::options().read(true).append(true).create(true).open(path).unwrap();
+        let inode = fs::metadata(sandbox.join(name)).unwrap().ino();
+        let mut index = log_index::IndexWriter::new(file, inode);
+        lines.iter().for_each(|(offset, ms)| index.record(*offset, Time(*ms)));
+    }
+
+    #[test]
+    fn filters_by_time_and_stamps_lines_across_a_rotation() {
+        let sandbox = tempfile::tempdir().unwrap();
+        write_indexed(sandbox.path(), "stdout.1", "a\nb\nc", &[(0, 1000), (4, 2000)]);
+        write_indexed(sandbox.path(), "stdout", "c\nd\n", &[(2, 3000)]);
+        let read = |tail, since, timestamps| {
+            let mut reader = LogReader::open(sandbox.path(), "stdout", tail).unwrap();
+            reader.skip_before(Time(since)).unwrap();
+            if timestamps {
+                reader.enable_timestamps();
+            }
+            let chunks = std::iter::repeat_with(|| reader.read().unwrap());
+            let bytes: Vec<u8> = chunks.take_while(|chunk| !chunk.is_empty()).flatten().collect();
+            String::from_utf8(bytes).unwrap().replace("1970-01-01T00:00:", "")
+        };
+        assert_eq!(read(None, 0, true), "01.000Z a\n01.000Z b\n02.000Z cc\n03.000Z d\n");
+        assert_eq!(read(None, 2000, false), "cc\nd\n");
+        assert_eq!(read(None, 2001, true), "03.000Z d\n");
+        assert_eq!(read(None, 3001, false), "");
+        assert_eq!(read(Some(1), 0, false), "d\n");
+        // The log of an older executor has no index.
+        fs::remove_file(sandbox.path().join(".stdout.times")).unwrap();
+        assert_eq!(read(None, 3001, true), "c\nd\n");
+        assert_eq!(read(None, u64::MAX, true), "");
     }
 }

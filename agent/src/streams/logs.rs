@@ -4,9 +4,10 @@ use super::{LogReader, StreamError};
 use crate::reconciler::TaskStates;
 use crate::sandboxes::Sandboxes;
 use bramble_core::converge::ObservedState;
-use bramble_core::model::TaskId;
+use bramble_core::model::{TaskId, Time};
 use bramble_net::write_frame;
 use bramble_protocol::message::StreamReply;
+use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -22,6 +23,8 @@ pub(super) struct LogRequest {
     pub name: &'static str,
     pub follow: bool,
     pub tail_lines: Option<u32>,
+    pub since: Option<Time>,
+    pub timestamps: bool,
 }
 
 pub(super) async fn serve(
@@ -60,9 +63,15 @@ async fn open(
     let id = &wanted.task_id;
     let missing = || StreamReply::NotFound(format!("task {id} has no sandbox on this node"));
     let Ok(sandbox) = sandboxes.sandbox(id) else { return Ok(Err(missing())) };
-    let (name, tail_lines) = (wanted.name, wanted.tail_lines);
-    let opened =
-        blocking(move || sandbox.is_dir().then(|| LogReader::open(&sandbox, name, tail_lines)));
+    let LogRequest { name, tail_lines, since, timestamps, .. } = *wanted;
+    let open = move |sandbox: &Path| {
+        let mut reader = LogReader::open(sandbox, name, tail_lines)?;
+        if timestamps {
+            reader.enable_timestamps();
+        }
+        since.map_or(Ok(()), |time| reader.skip_before(time)).map(|()| reader)
+    };
+    let opened = blocking(move || sandbox.is_dir().then(|| open(&sandbox)));
     Ok(match opened.await? {
         None => Err(missing()),
         Some(Ok(reader)) => Ok(reader),
@@ -111,7 +120,14 @@ mod tests {
     }
 
     fn wanted(id: &str, follow: bool, tail_lines: Option<u32>) -> LogRequest {
-        LogRequest { task_id: TaskId::new(id), name: "stdout", follow, tail_lines }
+        LogRequest {
+            task_id: TaskId::new(id),
+            name: "stdout",
+            follow,
+            tail_lines,
+            since: None,
+            timestamps: false,
+        }
     }
 
     /// Serves a log into a pipe; returns the pipe's reading end.

@@ -274,9 +274,10 @@ fn logs_are_rotated(ground: Fixture) -> Outcome {
     let (now, before) = (ground.log("t", "stdout"), ground.log("t", "stdout.1"));
     expect(now.len() <= 64 * 1024 && before.len() <= 64 * 1024, "both are bounded")?;
     expect(now.ends_with("the end\n"), "the newest lines are kept")?;
-    expect(!before.is_empty() && before.ends_with(" log\n") || !before.is_empty(), "one rotation")?;
+    let all: String = (1..=4000).map(|n| format!("line {n} of a long log\n")).collect();
+    expect(!before.is_empty() && before + &now == all + "the end\n", "one rotation loses nothing")?;
     let files = fs::read_dir(ground.dir.path().join("sandboxes/t")).map_err(text)?.count();
-    expect(files == 3, format!("{files} files in the sandbox"))?;
+    expect(files == 6, format!("{files} files in the sandbox; expected 3 logs and 3 indexes"))?;
 
     // A log that cannot be written does not block the container.
     let launch = ground.command("u", "head -c 300000 /dev/zero; exit 4");

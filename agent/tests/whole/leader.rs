@@ -158,8 +158,14 @@ impl LeaderSession {
 
     pub async fn read_log(&self, task_id: &TaskId) -> Outcome<String> {
         let task_id = task_id.clone();
-        let request =
-            StreamRequest::Logs { task_id, stderr: false, follow: false, tail_lines: None };
+        let request = StreamRequest::Logs {
+            task_id,
+            stderr: false,
+            follow: false,
+            tail_lines: None,
+            since: None,
+            timestamps: false,
+        };
         let (_send, mut receive) = self.open(request).await?;
         let bytes = receive.read_to_end(LOG_BYTES_MAX).await.map_err(text)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())

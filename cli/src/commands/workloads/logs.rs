@@ -1,17 +1,17 @@
 //! `logs`: prints the output of tasks. With several tasks, each line is prefixed with its task.
 
-use crate::client::{Client, ClientError, full_body, response_error, with_retries};
-use crate::commands::{app_path, encode, list, text};
+use crate::client::{Client, ClientError, encode, full_body, response_error, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
+use bramble_core::model::Time;
 use bramble_protocol::lines::LinePrefixer;
+use bramble_protocol::timestamp;
 use clap::Args;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
@@ -32,16 +32,62 @@ pub struct LogsArgs {
     /// Show only standard output
     #[arg(long, conflicts_with = "stderr")]
     stdout: bool,
-    /// Show only the last N lines of each stream
-    #[arg(short = 'n', long, value_name = "N")]
+    /// Show only the last N lines of each stream, or `all`
+    #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail)]
     tail: Option<u32>,
+    /// Show only lines since a time, such as 10m, 1h30m, 2026-01-02 or 2026-01-02T15:04:05Z
+    ///
+    /// Accepts a duration before now, an RFC 3339 timestamp or Unix seconds. A date or time without
+    /// an offset is in UTC.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, now()))]
+    since: Option<Time>,
+    /// Prefix each line with the time at which it was written, in UTC
+    #[arg(short, long)]
+    timestamps: bool,
 }
 
 impl LogsArgs {
     /// Selects both standard output and standard error of one task, which may have exited.
     pub fn of_task(task: String, follow: bool, tail: Option<u32>) -> Self {
-        Self { task, follow, stderr: false, stdout: false, tail }
+        Self { task, follow, stderr: false, stdout: false, tail, since: None, timestamps: false }
     }
+}
+
+fn now() -> Time {
+    Time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
+}
+
+fn parse_tail(text: &str) -> Result<u32, String> {
+    match text {
+        "all" => Ok(u32::MAX),
+        _ => text.parse().map_err(|_| "expected a number of lines or `all`".into()),
+    }
+}
+
+fn parse_since(text: &str, now: Time) -> Result<Time, String> {
+    // Complete a date, or a time without seconds or an offset.
+    let absolute = ["", "Z", ":00Z", "T00:00:00Z"]
+        .into_iter()
+        .find_map(|suffix| timestamp::parse(&format!("{text}{suffix}")));
+    let unix = text.parse::<u32>().ok().map(|seconds| Time(u64::from(seconds) * 1000));
+    let relative = duration_ms(text).map(|ms| Time(now.0.saturating_sub(ms)));
+    absolute.or(unix).or(relative).ok_or_else(|| {
+        "expected a duration such as 10m or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z"
+            .into()
+    })
+}
+
+/// Parses a sequence of integers with the units `s`, `m`, `h` and `d`.
+fn duration_ms(text: &str) -> Option<u64> {
+    const UNITS: [(char, u64); 4] =
+        [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    let mut parts = text.split_inclusive(char::is_alphabetic).peekable();
+    parts.peek()?;
+    parts.try_fold(0u64, |total, part| {
+        let (number, unit_ms) =
+            UNITS.iter().find_map(|(unit, ms)| Some((part.strip_suffix(*unit)?, ms)))?;
+        total.checked_add(number.parse::<u64>().ok()?.checked_mul(*unit_ms)?)
+    })
 }
 
 /// Follows a task's standard output and standard error until the task exits.
@@ -109,15 +155,14 @@ async fn tasks(client: &Client, name: &str) -> Vec<String> {
     if name.contains(".instance-") {
         return Vec::new();
     }
-    if let Ok(answer) = client.get(&format!("{}/tasks", app_path(name))).await {
-        return list(&answer, "tasks").iter().map(|task| text(task, "id").to_string()).collect();
+    if let Ok(response) = client.app_tasks(name).await {
+        let tasks = response.parse().unwrap_or_default().tasks;
+        return tasks.into_iter().map(|task| task.id).collect();
     }
-    let path = format!("/v2/pods/{}::status", encode(name.trim_matches('/')));
-    let Ok(pod) = client.get(&path).await else { return Vec::new() };
-    let instances = list(&pod, "instances").iter();
-    let containers = instances.flat_map(|instance| list(instance, "containers"));
-    let id = |container: &Value| text(container, "containerId").to_string();
-    containers.map(id).filter(|id| !id.is_empty()).collect()
+    let Ok(response) = client.pod_status(name).await else { return Vec::new() };
+    let instances = response.parse().unwrap_or_default().instances;
+    let containers = instances.into_iter().flat_map(|instance| instance.containers);
+    containers.map(|container| container.container_id).filter(|id| !id.is_empty()).collect()
 }
 
 /// Returns a task's line prefix, such as `web.7f3a1c | `. For a pod, it includes the container
@@ -140,6 +185,8 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
         source.stderr,
         args.follow
     );
+    let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
+    let path = format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default());
     let first = args.tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
     // With --tail the byte offset is unknown, so a reconnect resumes at the end.
     let later = if args.tail.is_some() { format!("{path}&tail=0") } else { path };
@@ -191,6 +238,27 @@ mod tests {
             ("pair.instance-7f3a1c99-0.side.1", "pair.7f3a1c.side | "),
         ] {
             assert_eq!(prefix(task), expected);
+        }
+    }
+
+    #[test]
+    fn since_accepts_durations_and_timestamps() {
+        let now = Time(200_000_000);
+        for (text, ms) in [
+            ("90s", 199_910_000),
+            ("1h30m", 194_600_000),
+            ("9d", 0),
+            ("86400", 86_400_000),
+            ("1970-01-02", 86_400_000),
+            ("1970-01-02T00:01", 86_460_000),
+            ("1970-01-02T00:00:01.5", 86_401_500),
+            ("1970-01-02T02:00:00+02:00", 86_400_000),
+        ] {
+            assert_eq!(parse_since(text, now), Ok(Time(ms)), "{text}");
+        }
+        for text in ["", "m", "10x", "1h30", "-5m", "yesterday", "99999999999999999d", "2026-13-01"]
+        {
+            assert!(parse_since(text, now).is_err(), "{text}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Merges the output of all tasks of an app into one stream, prefixing each line with its node and
 //! instance.
 
+use super::logs::LogOptions;
 use super::{open, stream_permit};
 use crate::api::call::{RequestContext, Shared};
 use crate::api::error::ApiError;
@@ -33,7 +34,7 @@ struct Source {
     host: String,
 }
 
-/// `GET logs/{app}?follow=&tail=`: standard output and standard error.
+/// `GET logs/{app}?follow=&tail=&since=&timestamps=`: standard output and standard error.
 pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
@@ -41,14 +42,14 @@ pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<R
     let permit = stream_permit(&call.shared)?;
     let (pieces, output) = mpsc::channel(CHUNKS_MAX);
     let (shared, id) = (call.shared.clone(), id.clone());
-    let (follow, tail) = (call.query.flag("follow", false), call.query.number("tail"));
+    let options = LogOptions::of(call)?;
     tokio::spawn(async move {
         let _permit = permit;
         tokio::select! {
             () = shared.shutdown.cancelled() => {}
             // The client has disconnected.
             () = pieces.closed() => {}
-            () = gather(&shared, &id, (follow, tail), &pieces) => {}
+            () = gather(&shared, &id, options, &pieces) => {}
         }
     });
     let next = |mut output: mpsc::Receiver<Vec<u8>>| async move {
@@ -68,9 +69,10 @@ pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<R
 async fn gather(
     shared: &Arc<Shared>,
     id: &AppId,
-    (follow, tail): (bool, Option<u32>),
+    options: LogOptions,
     pieces: &mpsc::Sender<Vec<u8>>,
 ) {
+    let follow = options.follow;
     let (mut reading, mut known) = (JoinSet::new(), BTreeSet::new());
     let mut changes = shared.api.store.watch();
     loop {
@@ -81,8 +83,7 @@ async fn gather(
                 continue;
             }
             for stderr in [false, true] {
-                let task_id = source.task_id.clone();
-                let request = StreamRequest::Logs { task_id, stderr, follow, tail_lines: tail };
+                let request = options.request(source.task_id.clone(), stderr);
                 reading.spawn(copy(shared.clone(), source.clone(), request, pieces.clone()));
             }
         }

@@ -8,20 +8,24 @@ use crate::api::limits::RELAY_BYTES;
 use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use axum::body::Body;
-use bramble_core::model::TaskId;
+use bramble_core::model::{TaskId, Time};
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::timestamp;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use std::io;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-/// `GET tasks/{name}/logs?stderr=&follow=&tail=`.
+/// `GET tasks/{name}/logs?stderr=&follow=&tail=&since=&timestamps=`.
 pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (options, stderr) = (LogOptions::of(call)?, call.query.flag("stderr", false));
     let permit = stream_permit(&call.shared)?;
     let stream = match call.api().store.read(|state| find(state, name)) {
-        Ok(found) => open(call.api(), &found.agent_id, request(call, found.task_id)).await?,
-        Err(unknown) => open_exited_task_log(call, name).await.ok_or(unknown)?,
+        Ok(found) => {
+            open(call.api(), &found.agent_id, options.request(found.task_id, stderr)).await?
+        }
+        Err(unknown) => open_exited_task_log(call, name, options, stderr).await.ok_or(unknown)?,
     };
     let relay = Relay { stream, stop: call.shared.shutdown.clone(), _permit: permit };
     let body = Body::from_stream(futures_util::stream::unfold(relay, next));
@@ -33,22 +37,50 @@ pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Re
     Ok(answer)
 }
 
-fn request(call: &RequestContext, task_id: TaskId) -> StreamRequest {
-    StreamRequest::Logs {
-        task_id,
-        stderr: call.query.flag("stderr", false),
-        follow: call.query.flag("follow", false),
-        tail_lines: call.query.number("tail"),
+/// The query parameters that both log endpoints accept.
+#[derive(Clone, Copy)]
+pub(super) struct LogOptions {
+    pub follow: bool,
+    tail_lines: Option<u32>,
+    since: Option<Time>,
+    timestamps: bool,
+}
+
+impl LogOptions {
+    pub(super) fn of(call: &RequestContext) -> Result<Self, ApiError> {
+        let invalid = || {
+            ApiError::Argument(
+                "since must be an RFC 3339 timestamp, such as 2026-01-02T15:04:05Z".into(),
+            )
+        };
+        let since = call.query.get("since").map(|text| timestamp::parse(text).ok_or_else(invalid));
+        Ok(Self {
+            follow: call.query.flag("follow", false),
+            tail_lines: call.query.number("tail"),
+            since: since.transpose()?,
+            timestamps: call.query.flag("timestamps", false),
+        })
+    }
+
+    pub(super) fn request(self, task_id: TaskId, stderr: bool) -> StreamRequest {
+        let Self { follow, tail_lines, since, timestamps } = self;
+        StreamRequest::Logs { task_id, stderr, follow, tail_lines, since, timestamps }
     }
 }
 
 /// Opens the log of an exited task. The cluster no longer tracks the task, but its agent retains
 /// the output for a while. Returns `None` if `name` is not a full task id or no agent has the log.
-async fn open_exited_task_log(call: &RequestContext, name: &str) -> Option<AgentStream> {
+async fn open_exited_task_log(
+    call: &RequestContext,
+    name: &str,
+    options: LogOptions,
+    stderr: bool,
+) -> Option<AgentStream> {
     let task_id = TaskId::new(name);
     task_id.instance()?;
     for agent in call.api().streams.connected() {
-        if let Ok(stream) = open(call.api(), &agent, request(call, task_id.clone())).await {
+        if let Ok(stream) = open(call.api(), &agent, options.request(task_id.clone(), stderr)).await
+        {
             return Some(stream);
         }
     }

@@ -39,6 +39,8 @@ async fn logs_come_from_the_tasks_agent() {
     }
     let seen = node.agents.requests.lock().unwrap().clone();
     let want = StreamRequest::Logs {
+        since: None,
+        timestamps: false,
         task_id: bramble_core::model::TaskId::new(TASK),
         stderr: true,
         follow: false,
