@@ -70,10 +70,10 @@ impl Table {
 /// Returns the ANSI colour code for a status: green, yellow or red.
 fn status_color(status: &str) -> Option<u8> {
     match status.to_ascii_lowercase().as_str() {
-        "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" => Some(32),
-        "staging" | "starting" | "pending" | "killing" | "draining" | "drained" | "degraded" => {
-            Some(33)
-        }
+        "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" | "connected"
+        | "voter" | "in use" => Some(32),
+        "staging" | "starting" | "pending" | "killing" | "draining" | "drained" | "degraded"
+        | "learner" | "retained" | "orphaned" => Some(33),
         "failed" | "error" | "unhealthy" | "unreachable" | "disconnected" | "lost" => Some(31),
         _ => None,
     }
