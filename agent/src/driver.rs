@@ -18,19 +18,20 @@ use crate::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TaskContainers, TerminalStatus,
     UNPLUGGED,
 };
-use crate::runtime::config::ConfigError;
+use crate::runtime::ConfigError;
 use crate::runtime::{
-    ExecRequest, ExecStreams, ExecutorExit, Launch, LaunchDevice, LaunchImage, PodContext, Runtime,
-    RuntimeError, TaskHandle,
+    ExecRequest, ExecStreams, Launch, LaunchDevice, LaunchImage, PodContext, Runtime, RuntimeError,
+    TaskHandle,
 };
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
 use bramble_core::docker::HOST_GATEWAY;
 use bramble_core::model::{
-    Assignment, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec, VolumeId,
+    Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
+    VolumeId,
 };
-use bramble_net::SealError;
+use bramble_host::SealError;
 use bramble_protocol::message::AssignmentSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -115,8 +116,8 @@ impl Container for ManagedContainer {
 
     async fn wait(&self) -> ContainerExit {
         match self.handle.wait().await {
-            ExecutorExit::Exited(record) => ContainerExit::Exited(record),
-            ExecutorExit::ExecutorDied => {
+            Some(record) => ContainerExit::Exited(record),
+            None => {
                 // No process may keep running after its task is reported as terminal.
                 clean_runtime(&self.runtime, &self.task_id).await;
                 ContainerExit::ExecutorDied
@@ -519,10 +520,11 @@ async fn clean_runtime(runtime: &Runtime, task_id: &TaskId) {
 /// Adds the image reference to an error that lacks it. Registry errors include it; disk errors do
 /// not.
 fn image_failure(reference: &str, reason: String) -> TerminalStatus {
-    TerminalStatus::failed(match reason.contains(reference) {
+    let message = match reason.contains(reference) {
         true => reason,
         false => format!("image {reference}: {reason}"),
-    })
+    };
+    TerminalStatus { reason: ExitReason::ImagePullFailed, ..TerminalStatus::failed(message) }
 }
 
 fn secrets_failure(error: &SecretsError) -> TerminalStatus {

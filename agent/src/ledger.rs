@@ -12,7 +12,7 @@ mod store;
 mod writer;
 
 pub use record::{Change, Contents, TaskRecord};
-pub use stop_reason::{CUT_OFF, StopReason, WENT_DOWN};
+pub use stop_reason::{DISCONNECTED, NODE_SHUTDOWN, StopReason, UNHEALTHY};
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -141,5 +141,4 @@ impl Drop for Ledger {
 }
 
 #[cfg(test)]
-#[path = "ledger/tests.rs"]
 mod tests;

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;
@@ -44,6 +44,8 @@ pub const SETTINGS: u32 = 5;
 pub const JOB_QUEUE: u32 = 5;
 /// Changing an app's Compose project label does not restart its tasks.
 pub(crate) const PROJECT_LABEL: u32 = 5;
+/// Task exits and job runs record their exit reason.
+pub const EXIT_REASONS: u32 = 6;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.

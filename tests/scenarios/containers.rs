@@ -254,6 +254,32 @@ fn environment_ports_and_user_are_set() {
 }
 
 #[test]
+fn logs_have_timestamps_and_exits_have_reasons() {
+    if !can_run_containers("log timestamps") {
+        return;
+    }
+    let node = Node::start();
+    let script = "echo first; until [ -e go ]; do sleep 0.05; done; echo second; exit 3";
+    node.api("POST", "/v2/apps", Some(&app("timed", script, json!({})))).expect(201);
+    let task = node.running("timed", 1).remove(0)["id"].as_str().expect("id").to_string();
+    let logs = |flags: &[&str]| node.succeeds(&[&["logs", &task], flags].concat());
+    eventually("the first line", || (logs(&[]) == "first\n").then_some(()));
+    std::fs::write(node.data_dir().join("sandboxes").join(&task).join("go"), "").unwrap();
+    eventually("the second line", || (logs(&[]) == "first\nsecond\n").then_some(()));
+
+    let stamped = logs(&["--timestamps"]);
+    let lines: Vec<_> = stamped.lines().filter_map(|line| line.split_once(' ')).collect();
+    let [(first, "first"), (second, "second")] = lines[..] else { panic!("{stamped}") };
+    assert!(first < second, "{stamped}");
+    assert_eq!(logs(&["--since", second]), "second\n");
+    assert_eq!(logs(&["--since", "1h", "--tail", "all"]), "first\nsecond\n");
+    node.api("GET", &format!("/v1/bramble/tasks/{task}/logs?since=soon"), None).expect(400);
+    eventually("the exit reason", || {
+        node.succeeds(&["why", "timed", "--json"]).contains(r#""reason": "exited""#).then_some(())
+    });
+}
+
+#[test]
 fn output_is_bounded() {
     if !can_run_containers("rotation") {
         return;

@@ -1,7 +1,9 @@
 //! An app's instances and recently exited tasks.
 
 use crate::apps::status_indicator;
+use crate::exit_reason::describe;
 use crate::html::{Action, Since, TABLE_END, TableHead, Text, UrlPart, add};
+use crate::texts::Texts;
 use crate::{ClusterSnapshot, Request};
 use bramble_core::model::{AppRecord, Instance, Role, Task, TaskExit, TaskId};
 
@@ -19,7 +21,7 @@ pub fn table(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord
                  <td></td><td>{}</td><td></td></tr>",
                 Text(texts.waiting),
                 Since(instance.since),
-                last_exit(record, instance)
+                last_exit(texts, record, instance)
             ),
         }
     }
@@ -69,7 +71,7 @@ fn row(
         "</td><td>{}</td><td>{}</td><td>{}</td><td>",
         Since(since),
         runs_before(&task.id) + task.restarts,
-        last_exit(record, instance)
+        last_exit(texts, record, instance)
     );
     if request.may(Role::Operate, id) {
         let named = |container: &str| task.id.of_container(container);
@@ -101,9 +103,14 @@ fn row(
 }
 
 /// Returns the exit message of the instance's previous task.
-fn last_exit(record: &AppRecord, instance: &Instance) -> String {
+fn last_exit(texts: &Texts, record: &AppRecord, instance: &Instance) -> String {
     let own = |end: &&TaskExit| end.task_id.instance().as_ref() == Some(&instance.id);
-    record.ends.iter().rfind(own).map(|end| Text(&end.message).to_string()).unwrap_or_default()
+    record
+        .ends
+        .iter()
+        .rfind(own)
+        .map(|end| describe(texts, end.reason, &end.message))
+        .unwrap_or_default()
 }
 
 /// Returns the number of times the instance ran before this task.
@@ -127,7 +134,7 @@ pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> Str
             "<li>{} {}: {} <a href=\"/ui/api/v1/bramble/tasks/{}/logs\">{}</a>",
             Since(end.at),
             Text(&end.host),
-            Text(&end.message),
+            describe(texts, end.reason, &end.message),
             UrlPart(end.task_id.as_str()),
             Text(texts.logs)
         );

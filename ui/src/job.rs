@@ -1,5 +1,6 @@
 //! Job detail page: trigger, runs, output and actions.
 
+use crate::exit_reason::describe;
 use crate::html::{Action, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
 use crate::jobs::{command, next, outcome, run_now, status, trigger};
 use crate::texts::Texts;
@@ -161,7 +162,7 @@ fn past(request: Request<'_>, run: &PastRun) -> String {
     let texts = request.texts;
     let mut html = format!("<tr><td>{}", outcome(texts, run.outcome));
     if !run.message.is_empty() {
-        add!(html, "<br><small>{}</small>", Text(&run.message));
+        add!(html, "<br><small>{}</small>", describe(texts, run.reason, &run.message));
     }
     let took = run.started.map(|at| format!("{:.1} s", run.ended.since_ms(at) as f64 / 1000.0));
     add!(

@@ -11,6 +11,7 @@ mod chart;
 mod create;
 mod deployments;
 mod events;
+mod exit_reason;
 mod frame;
 mod home;
 mod html;

@@ -52,6 +52,7 @@ fn add_jobs(state: &mut State, text: &str) {
         let mut job = Job::new(JobName::new(name), trigger, App::with_defaults(AppId::new("/x")));
         (job.command, job.description) = (text.into(), text.into());
         let run = PastRun {
+            reason: None,
             instance_id: InstanceId::new("@jobs_x.instance-1"),
             cause: Cause::Parents,
             due: Time(5),

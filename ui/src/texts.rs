@@ -72,7 +72,21 @@ macro_rules! texts {
 texts! {
     home: "Home", "홈", "主页", "ホーム";
     apps: "Apps", "앱", "应用", "アプリ";
-    machines: "Nodes", "머신", "机器", "マシン";
+    exit_exited: "Exited", "종료됨", "已退出", "終了";
+    exit_signaled: "Killed by a signal", "시그널로 종료됨", "被信号终止", "シグナルで終了";
+    exit_out_of_memory: "Out of memory", "메모리 부족", "内存不足", "メモリ不足";
+    exit_stopped: "Stopped", "중지됨", "已停止", "停止";
+    exit_health_check_failed: "Health check failed", "헬스 체크 실패", "健康检查失败", "ヘルスチェック失敗";
+    exit_disconnected: "Node disconnected", "노드 연결 끊김", "节点连接中断", "ノード切断";
+    exit_node_shutdown: "Node shut down", "노드 종료됨", "节点已关闭", "ノードのシャットダウン";
+    exit_node_rebooted: "Node rebooted", "노드 재부팅됨", "节点已重启", "ノードの再起動";
+    exit_node_lost: "Node lost", "노드 유실", "节点丢失", "ノード喪失";
+    exit_executor_died: "Executor died", "실행기 비정상 종료", "执行器异常退出", "エグゼキューターの異常終了";
+    exit_image_pull_failed: "Image pull failed", "이미지 가져오기 실패", "镜像拉取失败", "イメージの取得に失敗";
+    exit_start_failed: "Failed to start", "시작 실패", "启动失败", "起動に失敗";
+    exit_rejected: "Rejected by the node", "노드에서 거부됨", "被节点拒绝", "ノードが拒否";
+    exit_time_limit_exceeded: "Time limit exceeded", "시간 제한 초과", "超出时间限制", "制限時間超過";
+    machines: "Nodes", "노드", "节点", "ノード";
     deployments: "Deployments", "배포", "部署", "デプロイ";
     create: "Create Application", "애플리케이션 만들기", "创建应用", "アプリケーションを作成";
     language_word: "Language", "언어", "语言", "言語";
@@ -86,9 +100,9 @@ texts! {
     code: "Setup code", "코드", "验证码", "コード";
     code_hint: "A node booted from a bramble image shows the code on its screen and in status.txt \
          on its SD card. On other nodes, create the first user as root: bramble user add \
-         NAME admin", "이미지로 시작한 머신은 화면과 카드의 status.txt에 표시합니다. 그 밖의 머신에서는 root로 첫 사용자를 추가하세요: bramble user add NAME admin", "由镜像启动的机器会在屏幕上和存储卡的 status.txt 中显示它。在其他机器上，请以 root 添加第一个用户：bramble user add NAME admin", "イメージから起動したマシンは、画面とカードの status.txt に表示します。それ以外では、root で最初のユーザーを追加します: bramble user add NAME admin";
+         NAME admin", "이미지로 시작한 노드는 화면과 카드의 status.txt에 표시합니다. 그 밖의 노드에서는 root로 첫 사용자를 추가하세요: bramble user add NAME admin", "由镜像启动的节点会在屏幕上和存储卡的 status.txt 中显示它。在其他节点上，请以 root 添加第一个用户：bramble user add NAME admin", "イメージから起動したノードは、画面とカードの status.txt に表示します。それ以外では、root で最初のユーザーを追加します: bramble user add NAME admin";
     wrong_code: "Incorrect setup code.", "코드가 틀렸습니다.", "验证码错误。", "コードが違います。";
-    this_machine: "local user", "이 머신", "本机", "このマシン";
+    this_machine: "local user", "로컬 사용자", "本地用户", "ローカルユーザー";
     offline: "The cluster is not responding. This page may be out of date.", "클러스터가 응답하지 않습니다. 화면의 내용이 오래되었을 수 있습니다.", "集群没有响应，显示的内容可能已过期。", "クラスターが応答しません。表示が古い可能性があります。";
     attention: "Needs attention", "사람의 확인이 필요함", "需要处理", "対応が必要";
     all_well: "No active alerts.", "확인할 것이 없습니다.", "一切正常。", "対応が必要なことはありません。";
@@ -107,7 +121,7 @@ texts! {
     fails: "failing", "실패", "失败", "失敗しています";
     fails_remedy: "See the app's page for its last output.", "앱 페이지에 마지막 출력이 나옵니다.", "其页面显示最后的输出。", "アプリのページに最後の出力が表示されます。";
     waits_for_secret: "waiting for a missing secret", "없는 시크릿을 기다리는 중", "正在等待尚不存在的机密", "まだないシークレットを待っています";
-    waits_for_place: "waiting for a suitable node", "자리가 있는 머신을 기다리는 중", "正在等待有空间的机器", "空きのあるマシンを待っています";
+    waits_for_place: "waiting for a suitable node", "자리가 있는 노드를 기다리는 중", "正在等待有空间的节点", "空きのあるノードを待っています";
     waits_remedy: "Open its page to see what is missing.", "해당 페이지에 무엇이 부족한지 나옵니다.", "其页面说明缺少什么。", "そのページに不足しているものが表示されます。";
     waits_for_you: "new version awaiting promotion", "새 버전이 확인을 기다리는 중", "新版本正在等待确认", "新しいバージョンが確認を待っています";
     waits_for_you_remedy: "Promote or withdraw the deployment.", "승격하거나 철회하세요.", "请提升或撤回。", "昇格するか取り下げてください。";
@@ -120,7 +134,7 @@ texts! {
     memory: "Memory", "메모리", "内存", "メモリ";
     disk: "Disk", "디스크", "磁盘", "ディスク";
     of: "of", "/", "/", "/";
-    machine: "Node", "머신", "机器", "マシン";
+    machine: "Node", "노드", "节点", "ノード";
     address: "Address", "주소", "地址", "アドレス";
     running: "running", "실행 중", "运行中", "実行中";
     healthy: "healthy", "정상", "健康", "正常";
@@ -150,7 +164,7 @@ texts! {
     definition: "Definition", "정의", "定义", "定義";
     history: "Change history", "변경 기록", "操作记录", "変更履歴";
     drain: "Drain", "비우기", "排空", "退避";
-    drain_asks: "Drain this node? Scheduling stops and its tasks migrate to other nodes.", "태스크를 다른 머신으로 옮기고 새 태스크를 받지 않게 할까요?", "要把任务移到其他机器并不再分配新任务吗？", "タスクを他のマシンに移し、新しいタスクを割り当てないようにしますか？";
+    drain_asks: "Drain this node? Scheduling stops and its tasks migrate to other nodes.", "태스크를 다른 노드로 옮기고 새 태스크를 받지 않게 할까요?", "要把任务移到其他节点并不再分配新任务吗？", "タスクを他のノードに移し、新しいタスクを割り当てないようにしますか？";
     undrain: "Resume scheduling", "다시 열기", "重新开放", "再開";
     draining: "draining", "비우는 중", "正在排空", "退避中";
     temperature: "Temperature", "온도", "温度", "温度";
@@ -163,7 +177,7 @@ texts! {
     ports: "Ports", "포트", "端口", "ポート";
     environment: "Environment", "환경 변수", "环境变量", "環境変数";
     labels: "Labels", "레이블", "标签", "ラベル";
-    add_machine: "Add a node", "머신 추가", "添加机器", "マシンを追加";
+    add_machine: "Add a node", "노드 추가", "添加节点", "ノードを追加";
     add_user: "Add user", "사용자 추가", "添加用户", "ユーザーを追加";
     set_role: "Set role", "역할 설정", "设置角色", "ロールを設定";
     current_password: "Current password", "현재 비밀번호", "当前密码", "現在のパスワード";
@@ -199,7 +213,7 @@ texts! {
     errors: "Errors", "오류", "错误", "エラー";
     events: "Events", "이벤트", "事件", "イベント";
     events_hint: "Live events since you opened this page, newest first.", "지금부터 최신순으로 표시됩니다.", "从现在起，最新的在最前。", "今から、新しい順に表示します。";
-    fails_on: "failing on {n} nodes", "머신 {n}대에서 실패", "在 {n} 台机器上失败", "{n} 台のマシンで失敗しています";
+    fails_on: "failing on {n} nodes", "노드 {n}개에서 실패", "在 {n} 个节点上失败", "{n} 台のノードで失敗しています";
     failures_allowed: "Max consecutive failures", "연속 실패 횟수", "连续失败次数", "連続失敗回数";
     files: "Files to fetch", "가져올 파일", "要下载的文件", "取得するファイル";
     follows: "learner", "팔로워", "跟随者", "フォロワー";
@@ -208,13 +222,13 @@ texts! {
     group: "Group", "그룹", "组", "グループ";
     hardware: "Hardware", "하드웨어", "硬件", "ハードウェア";
     health_checks: "Health checks", "상태 확인", "健康检查", "ヘルスチェック";
-    host_network: "Host", "머신의 네트워크", "机器的网络", "マシンのネットワーク";
-    host_path: "Host path", "머신의 경로", "机器上的路径", "マシンのパス";
-    host_port: "Host port", "머신의 포트", "机器的端口", "マシンのポート";
+    host_network: "Host", "호스트", "主机", "ホスト";
+    host_path: "Host path", "호스트 경로", "主机路径", "ホストパス";
+    host_port: "Host port", "호스트 포트", "主机端口", "ホストポート";
     images: "Images", "이미지", "镜像", "イメージ";
     interval_seconds: "Interval (s)", "간격 (초)", "间隔（秒）", "間隔 (秒)";
-    join_card_hint: "Or flash an SD card for a new node:", "또는 새 머신용 카드를 만드세요:", "或者为新机器写入存储卡：", "または新しいマシンのカードを作成します:";
-    join_hint: "Run as root on the new node:", "새 머신에서 root로 실행하세요:", "在新机器上以 root 运行：", "新しいマシンで root として実行します:";
+    join_card_hint: "Or flash an SD card for a new node:", "또는 새 노드용 카드를 만드세요:", "或者为新节点写入存储卡：", "または新しいノードのカードを作成します:";
+    join_hint: "Run as root on the new node:", "새 노드에서 root로 실행하세요:", "在新节点上以 root 运行：", "新しいノードで root として実行します:";
     kept: "retained", "보관됨", "已保留", "保持中";
     last_end: "Last exit", "마지막 종료", "上次结束", "前回の終了";
     latency: "Latency (p99)", "지연 시간 (99 %)", "延迟（99 %）", "レイテンシー (99 %)";
@@ -229,7 +243,7 @@ texts! {
     old_version: "previous version", "이전 버전", "旧版本", "以前のバージョン";
     next: "Next", "다음", "下一页", "次へ";
     no_difference: "no changes", "같은 정의", "定义相同", "同じ定義";
-    no_room: "{n} pending: no suitable node", "{n}개 대기 중: 자리가 있는 머신이 없음", "{n} 个在等待：没有机器有空间", "{n} 個が待機中: 空きのあるマシンがありません";
+    no_room: "{n} pending: no suitable node", "{n}개 대기 중: 자리가 있는 노드가 없음", "{n} 个在等待：没有节点有空间", "{n} 個が待機中: 空きのあるノードがありません";
     no_usage: "No usage data yet.", "아직 측정된 것이 없습니다.", "还没有测量数据。", "まだ計測されていません。";
     no_volumes: "No persistent volumes.", "영구 볼륨이 없습니다.", "没有持久卷。", "永続ボリュームはありません。";
     none_found: "No results found.", "찾은 것이 없습니다.", "没有找到。", "見つかりませんでした。";
@@ -249,7 +263,7 @@ texts! {
     protocol: "Protocol", "프로토콜", "协议", "プロトコル";
     put: "Save", "저장", "保存", "保存";
     remove: "Remove", "삭제", "删除", "削除";
-    remove_image_asks: "Remove this image from all nodes?", "모든 머신에서 삭제할까요?", "要从所有机器上删除吗？", "すべてのマシンから削除しますか？";
+    remove_image_asks: "Remove this image from all nodes?", "모든 노드에서 삭제할까요?", "要从所有节点上删除吗？", "すべてのノードから削除しますか？";
     remove_machine: "Remove node", "영구 제거", "永久移除", "完全に取り除く";
     remove_machine_asks: "Permanently remove this node from the cluster? It cannot reconnect, its tasks are \
          rescheduled, and its persistent volume data is lost.", "클러스터에서 제거할까요? 이후 거부되며 태스크는 다른 곳에서 실행되고, 영구 볼륨의 데이터는 사라집니다.", "要把它移出集群吗？之后它会被拒绝，其任务在别处运行，其持久卷的数据会丢失。", "クラスターから取り除きますか？以後は拒否され、タスクは他で実行され、永続ボリュームのデータは失われます。";

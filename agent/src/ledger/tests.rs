@@ -10,6 +10,7 @@ fn open(directory: &Path) -> Result<(Ledger, Contents), LedgerError> {
 
 fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
     TaskStatus {
+        reason: None,
         task_id: TaskId::new(task),
         sequence,
         state,

@@ -2,7 +2,7 @@
 
 use super::driver::RecoveredTask;
 use super::terminal_status::{TerminalStatus, executor_died, host_rebooted, terminal_status};
-use crate::ledger::{StopReason, TaskRecord};
+use crate::ledger::TaskRecord;
 use bramble_core::model::{Assignment, TaskState};
 
 /// The action to take for one task after an agent restart.
@@ -51,7 +51,7 @@ pub(super) fn recovery<C>(
         Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
         Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
         Some(RecoveredTask::Exited(ending)) => {
-            let reason = facts.and_then(|facts| facts.stop_reason.as_ref()).map(StopReason::text);
+            let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
             Recovery::Report(terminal_status(&ending, &assignment.spec, reason))
         }
         // A dead executor leaves its run directory behind, so the whole of /run was cleared.
@@ -76,15 +76,16 @@ fn recover_missing<C>(facts: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> 
         // After a reboot, the task may have run just before a power cut.
         TaskState::Starting if facts.boot_id == boot_id => Recovery::StartFresh,
         _ if facts.boot_id != boot_id => Recovery::Report(host_rebooted()),
-        _ => Recovery::Report(executor_died(facts.stop_reason.as_ref().map(StopReason::text))),
+        _ => Recovery::Report(executor_died(facts.stop_reason.as_ref())),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reconciler::driver::ContainerExit;
+    use crate::reconciler::exit::ContainerExit;
     use crate::samples::assignment;
+    use bramble_core::model::ExitReason;
     use bramble_protocol::executor::ExitRecord;
 
     const CONTAINER: &str = "container";
@@ -117,16 +118,16 @@ mod tests {
         }))
     }
 
-    fn failed(message: &str, exit_code: Option<i32>) -> Recovery<&'static str> {
+    fn failed(reason: ExitReason, message: &str, exit_code: Option<i32>) -> Recovery<&'static str> {
         Recovery::Report(TerminalStatus {
             state: TaskState::Failed,
             exit_code,
-            ..TerminalStatus::killed(message)
+            ..TerminalStatus::killed(reason, message)
         })
     }
 
-    fn killed(message: &str) -> Recovery<&'static str> {
-        Recovery::Report(TerminalStatus::killed(message))
+    fn killed(reason: ExitReason, message: &str) -> Recovery<&'static str> {
+        Recovery::Report(TerminalStatus::killed(reason, message))
     }
 
     #[test]
@@ -146,7 +147,7 @@ mod tests {
                 Recovery::StartFresh,
             ),
             ("starting when the power went", Some(facts(Starting, "before", None)), None, {
-                killed("the node rebooted")
+                killed(ExitReason::NodeRebooted, "the node rebooted")
             }),
             (
                 "created",
@@ -161,14 +162,29 @@ mod tests {
                 Recovery::AdoptRunning(CONTAINER)
             }),
             ("ended by itself", running(), Some(exit(3, false)), {
-                failed("Command exited with status 3", Some(3))
+                failed(ExitReason::Exited, "Command exited with status 3", Some(3))
             }),
-            ("executor died", running(), Some(RecoveredTask::Dead), failed("executor died", None)),
-            ("run directory cleared", running(), None, killed("the node rebooted")),
-            ("went down and was not told", down(), None, killed("node went down")),
-            ("rebooted", before(), None, killed("the node rebooted")),
+            (
+                "executor died",
+                running(),
+                Some(RecoveredTask::Dead),
+                failed(ExitReason::ExecutorDied, "executor died", None),
+            ),
+            (
+                "run directory cleared",
+                running(),
+                None,
+                killed(ExitReason::NodeRebooted, "the node rebooted"),
+            ),
+            (
+                "went down and was not told",
+                down(),
+                None,
+                killed(ExitReason::NodeShutdown, "node went down"),
+            ),
+            ("rebooted", before(), None, killed(ExitReason::NodeRebooted, "the node rebooted")),
             ("rebooted, run dir on disk", before(), Some(RecoveredTask::Dead), {
-                killed("the node rebooted")
+                killed(ExitReason::NodeRebooted, "the node rebooted")
             }),
             ("told already", Some(facts(Finished, "now", None)), None, Recovery::Ended),
             (

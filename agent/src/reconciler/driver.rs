@@ -1,27 +1,16 @@
 //! The driver traits through which the reconciler manages containers. The agent implements them
 //! with libcontainer, images and networks; tests use a fake host.
 
-use super::pod::PodExits;
+use super::exit::{ContainerExit, PodExits};
 use super::terminal_status::TerminalStatus;
 use crate::checks::CommandRunner;
 use bramble_core::model::{Assignment, HealthCheck, TaskId, TaskSpec, VolumeId};
-use bramble_net::SealError;
-use bramble_protocol::executor::ExitRecord;
+use bramble_host::SealError;
 use bramble_protocol::message::AssignmentSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::watch;
-
-/// The outcome of a container's exit.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ContainerExit {
-    Exited(ExitRecord),
-    /// The executor died without an exit record. No container processes remain.
-    ExecutorDied,
-    /// Every container of a pod has exited.
-    Pod(PodExits),
-}
 
 /// The state in which a previous agent process left a task.
 #[derive(Debug)]

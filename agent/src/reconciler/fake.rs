@@ -3,12 +3,20 @@
 
 use super::*;
 use crate::checks::CommandRunner;
+use crate::ledger::Ledger;
+use bramble_core::model::{Assignment, TaskId, TaskState, VolumeId};
 use bramble_core::model::{TaskSpec, TaskStatus};
+use bramble_host::SealError;
 use bramble_protocol::executor::ExitRecord;
+use bramble_protocol::message::AssignmentSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// Timeout for events that must happen. No test result depends on its value.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

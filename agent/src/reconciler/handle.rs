@@ -1,8 +1,8 @@
 //! The reconciler's interface to the rest of the agent: its handle and the state of each task.
 
+use super::event::{ApplyOutcome, Event, LocalTask, ReconcileError};
 use super::outbox::Outbox;
 use super::task_table::Allocated;
-use super::{ApplyOutcome, Event, LocalTask, ReconcileError};
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{Assignment, TaskId, VolumeId};
 use bramble_protocol::message::{AssignmentSet, StatusKey};

@@ -12,10 +12,11 @@ mod watching;
 mod tests;
 
 pub use assemble::{assemble, owners};
-pub(super) use status::{merge_container_statuses, pod_terminal_status};
+pub(super) use status::merge_container_statuses;
 pub(super) use watching::PodWatch;
 
-use super::driver::{Container, ContainerExit};
+use super::driver::Container;
+use super::exit::{ContainerExit, PodExits};
 use super::terminal_status::TerminalStatus;
 use bramble_core::model::{Assignment, HealthCheck, PodTask, TaskId, TaskSpec};
 use futures_util::future::join_all;
@@ -55,14 +56,6 @@ pub enum PodPart<C> {
     Ended(ContainerExit),
 }
 
-/// The exits of a pod's containers so far, in definition order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodExits {
-    pub exits: Vec<Option<ContainerExit>>,
-    /// Index of the first container that failed, which causes the others to be stopped.
-    pub first_failure: Option<usize>,
-}
-
 /// The containers of a pod. Dropping this leaves them running.
 #[derive(Debug)]
 pub struct Pod<C> {
@@ -79,24 +72,6 @@ struct Member<C> {
     kill_grace_ms: u64,
     /// `None`: the container had exited before the agent started.
     container: Option<C>,
-}
-
-impl PodExits {
-    fn record(&mut self, at: usize, ending: ContainerExit) {
-        if self.first_failure.is_none() && !is_success(&ending) {
-            self.first_failure = Some(at);
-        }
-        self.exits[at] = Some(ending);
-    }
-}
-
-/// Returns whether a container exited successfully.
-fn is_success(ending: &ContainerExit) -> bool {
-    match ending {
-        ContainerExit::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
-        ContainerExit::Pod(ends) => ends.first_failure.is_none(),
-        ContainerExit::ExecutorDied => false,
-    }
 }
 
 impl<C: Container> Pod<C> {

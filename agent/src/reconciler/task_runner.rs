@@ -9,11 +9,11 @@
 
 use super::concurrency::{ConcurrencyLimits, StartPermit};
 use super::driver::{Container, Driver};
+use super::event::{Event, TaskEvent};
 use super::pod::task_ids;
 use super::task_table::StatusUpdate;
 use super::terminal_status::{TerminalStatus, terminal_status};
 use super::watching::TaskMonitor;
-use super::{Event, TaskEvent};
 use crate::checks::InitialCheckState;
 use crate::ledger::StopReason;
 use bramble_core::lease::may_start;
@@ -209,8 +209,9 @@ impl<P: Driver> TaskRunner<P> {
     ) -> TerminalStatus {
         container.stop(0).await;
         let ending = container.wait().await;
+        let reason = StopReason::Other(refusal.message.clone());
         let TerminalStatus { containers, .. } =
-            terminal_status(&ending, &self.assignment.spec, Some(&refusal.message));
+            terminal_status(&ending, &self.assignment.spec, Some(&reason));
         TerminalStatus { containers, ..refusal }
     }
 
@@ -268,7 +269,7 @@ impl<P: Driver> TaskRunner<P> {
             }
         };
         let reason = self.stop_request().and_then(|order| order.reason);
-        terminal_status(&ending, &in_force.spec, reason.as_ref().map(StopReason::text))
+        terminal_status(&ending, &in_force.spec, reason.as_ref())
     }
 
     /// Applies the assigned size to a running container, and reports the result once per app
@@ -295,7 +296,7 @@ impl<P: Driver> TaskRunner<P> {
 
     fn never_ran(&self) -> TerminalStatus {
         let reason = self.stop_request().and_then(|order| order.reason);
-        TerminalStatus::killed(reason.as_ref().map_or("stopped before it ran", StopReason::text))
+        TerminalStatus::never_ran(reason.as_ref())
     }
 
     fn id(&self) -> &TaskId {

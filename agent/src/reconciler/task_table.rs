@@ -19,6 +19,7 @@ const MESSAGE_BYTES_MAX: usize = 2048;
 pub(super) struct StatusUpdate {
     pub message: String,
     pub exit_code: Option<i32>,
+    pub reason: Option<bramble_core::model::ExitReason>,
     /// Replaces the known value; `None` keeps it.
     pub healthy: Option<bool>,
     pub ip: Option<String>,
@@ -196,6 +197,7 @@ impl TaskTable {
             size: facts.size.clone(),
             restarts: facts.restarts,
             last_words: news.last_output,
+            reason: news.reason,
         };
         let mut changes = vec![Change::PutRecord(id.clone(), facts.clone())];
         let superseded = self.supersede(&status);

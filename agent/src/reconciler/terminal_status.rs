@@ -1,9 +1,11 @@
 //! Maps a task's exit to a terminal state and message, using the wording of Mesos' command
 //! executor.
 
-use super::driver::ContainerExit;
-use super::pod::pod_terminal_status;
-use bramble_core::model::{BYTES_PER_MIB, ContainerStatus, EXITED_WITH, TaskSpec, TaskState};
+use super::exit::{ContainerExit, PodExits};
+use crate::ledger::StopReason;
+use bramble_core::model::{
+    BYTES_PER_MIB, ContainerStatus, ExitReason, PodTask, TaskSpec, TaskState,
+};
 
 /// An exit code above this value means that the process was killed by a signal.
 const SIGNAL_BASE: i32 = 128;
@@ -16,6 +18,7 @@ pub const LEASE_EXPIRED: &str = "stopped: the lease expired because no master wa
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TerminalStatus {
     pub state: TaskState,
+    pub reason: ExitReason,
     pub message: String,
     pub exit_code: Option<i32>,
     /// For a pod that was started, the final status of each container.
@@ -26,18 +29,18 @@ pub struct TerminalStatus {
 
 impl TerminalStatus {
     /// The task was stopped on purpose, so no launch backoff applies.
-    pub fn killed(message: impl Into<String>) -> Self {
-        Self::new(TaskState::Killed, message.into(), None)
+    pub fn killed(reason: ExitReason, message: impl Into<String>) -> Self {
+        Self::new(TaskState::Killed, reason, message.into())
     }
 
-    /// The task failed, so the launch backoff applies.
+    /// The task could not be started, so the launch backoff applies.
     pub fn failed(message: impl Into<String>) -> Self {
-        Self::new(TaskState::Failed, message.into(), None)
+        Self::new(TaskState::Failed, ExitReason::StartFailed, message.into())
     }
 
     /// The task requests something that this node does not allow, so a retry would fail too.
     pub fn error(message: impl Into<String>) -> Self {
-        Self::new(TaskState::Error, message.into(), None)
+        Self::new(TaskState::Error, ExitReason::Rejected, message.into())
     }
 
     /// Prefixes the message with the name of the pod container that it concerns.
@@ -45,57 +48,130 @@ impl TerminalStatus {
         Self { message: format!("container {name}: {}", self.message), ..self }
     }
 
-    fn new(state: TaskState, message: String, exit_code: Option<i32>) -> Self {
-        Self { state, message, exit_code, containers: Vec::new(), last_output: String::new() }
+    /// The task was stopped before its command started.
+    pub(super) fn never_ran(stop_reason: Option<&StopReason>) -> Self {
+        Self::killed(ExitReason::Stopped, "stopped before it ran").or_stopped_for(stop_reason)
+    }
+
+    /// Replaces the status with a kill for `stop_reason`, if the agent had one.
+    fn or_stopped_for(self, stop_reason: Option<&StopReason>) -> Self {
+        stop_reason.map_or(self, |reason| Self::killed(reason.exit_reason(), reason.text()))
+    }
+
+    fn new(state: TaskState, reason: ExitReason, message: String) -> Self {
+        let (containers, last_output) = (Vec::new(), String::new());
+        Self { state, reason, message, exit_code: None, containers, last_output }
     }
 }
 
 /// Converts an exit into a terminal status. `stop_reason` is why the agent stopped the task, if
 /// that is worth reporting.
-///
-/// A dead executor is a failure, not a loss (in Mesos, "executor terminated" is TASK_FAILED),
-/// because the agent is running and knows that the container is gone.
 pub fn terminal_status(
-    ending: &ContainerExit,
+    exit: &ContainerExit,
     spec: &TaskSpec,
-    stop_reason: Option<&str>,
+    stop_reason: Option<&StopReason>,
 ) -> TerminalStatus {
-    let exit = match ending {
+    let exit = match exit {
         ContainerExit::ExecutorDied => return executor_died(stop_reason),
-        ContainerExit::Pod(ends) => return pod_terminal_status(ends, spec, stop_reason),
+        ContainerExit::Pod(exits) => return pod_terminal_status(exits, spec, stop_reason),
         ContainerExit::Exited(exit) => exit,
     };
-    if exit.lease_over {
-        let killed = TerminalStatus::killed(stop_reason.unwrap_or(LEASE_EXPIRED));
-        return TerminalStatus { exit_code: Some(exit.code), ..killed };
-    }
-    if exit.stopped {
-        let message = stop_reason.map_or_else(|| exit_text(exit.code), str::to_string);
-        return TerminalStatus { exit_code: Some(exit.code), ..TerminalStatus::killed(message) };
-    }
-    if let Some(failure) = &exit.failure {
+    let failed = |reason, message| TerminalStatus::new(TaskState::Failed, reason, message);
+    let status = if exit.lease_over {
+        lease_expired().or_stopped_for(stop_reason)
+    } else if exit.stopped {
+        TerminalStatus::killed(ExitReason::Stopped, exit_text(exit.code))
+            .or_stopped_for(stop_reason)
+    } else if let Some(failure) = &exit.failure {
         return TerminalStatus::failed(failure.as_str());
-    }
-    let (state, message) = match exit.code {
-        0 => (TaskState::Finished, exit_text(0)),
+    } else if exit.code == 0 {
         // An OOM kill of a child is not a failure if the main process still exits with 0.
-        _ if exit.oom => (TaskState::Failed, oom_text(spec.mem_limit_bytes)),
-        code => (TaskState::Failed, exit_text(code)),
+        TerminalStatus::new(TaskState::Finished, ExitReason::Exited, exit_text(0))
+    } else if exit.oom {
+        failed(ExitReason::OutOfMemory, oom_text(spec.mem_limit_bytes))
+    } else if signal_of(exit.code).is_some() {
+        failed(ExitReason::Signaled, exit_text(exit.code))
+    } else {
+        failed(ExitReason::Exited, exit_text(exit.code))
     };
-    TerminalStatus::new(state, message, Some(exit.code))
+    TerminalStatus { exit_code: Some(exit.code), ..status }
 }
 
-/// Returns the status of a task whose executor disappeared without a reboot.
-pub fn executor_died(stop_reason: Option<&str>) -> TerminalStatus {
-    match stop_reason {
-        Some(reason) => TerminalStatus::killed(reason),
-        None => TerminalStatus::failed("executor died"),
-    }
+/// Computes a pod's terminal status. The pod fails if a container failed on its own, and the
+/// message names that container.
+fn pod_terminal_status(
+    exits: &PodExits,
+    spec: &TaskSpec,
+    stop_reason: Option<&StopReason>,
+) -> TerminalStatus {
+    let is_lease_over =
+        |exit: &ContainerExit| matches!(exit, ContainerExit::Exited(exit) if exit.lease_over);
+    let status = match first_failure(exits, &spec.pod, stop_reason) {
+        None => {
+            let message = "every container exited with status 0".into();
+            let finished = TerminalStatus::new(TaskState::Finished, ExitReason::Exited, message);
+            TerminalStatus { exit_code: Some(0), ..finished }
+        }
+        Some((name, status)) if status.state == TaskState::Failed => status.of_container(name),
+        Some(_) if exits.exits.iter().flatten().any(is_lease_over) => {
+            lease_expired().or_stopped_for(stop_reason)
+        }
+        Some(_) => {
+            TerminalStatus::killed(ExitReason::Stopped, "stopped").or_stopped_for(stop_reason)
+        }
+    };
+    let containers = container_statuses(exits, &spec.pod, stop_reason);
+    TerminalStatus { containers: containers.into_iter().flatten().collect(), ..status }
+}
+
+/// Returns the name and status of the first container of a pod that did not succeed.
+fn first_failure<'a>(
+    exits: &PodExits,
+    pod: &'a [PodTask],
+    stop_reason: Option<&StopReason>,
+) -> Option<(&'a str, TerminalStatus)> {
+    let index = exits.first_failure?;
+    let (exit, task) = (exits.exits.get(index)?.as_ref()?, pod.get(index)?);
+    Some((&task.name, terminal_status(exit, &task.spec, stop_reason)))
+}
+
+/// Returns the status of each exited container of a pod, evaluated as a standalone task.
+pub(super) fn container_statuses(
+    exits: &PodExits,
+    pod: &[PodTask],
+    stop_reason: Option<&StopReason>,
+) -> Vec<Option<ContainerStatus>> {
+    let sibling_failed = first_failure(exits, pod, stop_reason)
+        .filter(|(_, status)| status.state == TaskState::Failed)
+        .map(|(name, _)| StopReason::Other(format!("container {name} failed")));
+    let status = |(index, task): (usize, &PodTask)| {
+        let sibling_failed = sibling_failed.as_ref().filter(|_| exits.first_failure != Some(index));
+        let exit = exits.exits.get(index)?.as_ref()?;
+        let TerminalStatus { state, message, exit_code, .. } =
+            terminal_status(exit, &task.spec, stop_reason.or(sibling_failed));
+        Some(ContainerStatus { name: task.name.clone(), state, message, healthy: None, exit_code })
+    };
+    pod.iter().enumerate().map(status).collect()
+}
+
+/// Returns the status of a task whose executor disappeared without a reboot. As in Mesos, this is a
+/// failure rather than a loss, because the agent knows that the container is gone.
+pub fn executor_died(stop_reason: Option<&StopReason>) -> TerminalStatus {
+    TerminalStatus::new(TaskState::Failed, ExitReason::ExecutorDied, "executor died".into())
+        .or_stopped_for(stop_reason)
 }
 
 /// Returns the status of a task that was running when the host went down.
 pub fn host_rebooted() -> TerminalStatus {
-    TerminalStatus::killed("the node rebooted")
+    TerminalStatus::killed(ExitReason::NodeRebooted, "the node rebooted")
+}
+
+fn lease_expired() -> TerminalStatus {
+    TerminalStatus::killed(ExitReason::Disconnected, LEASE_EXPIRED)
+}
+
+fn signal_of(exit_code: i32) -> Option<i32> {
+    Some(exit_code - SIGNAL_BASE).filter(|signal| (1..=SIGNAL_MAX).contains(signal))
 }
 
 fn oom_text(limit: Option<u64>) -> String {
@@ -109,10 +185,7 @@ fn oom_text(limit: Option<u64>) -> String {
 }
 
 fn exit_text(code: i32) -> String {
-    let signal = code - SIGNAL_BASE;
-    if !(1..=SIGNAL_MAX).contains(&signal) {
-        return format!("{EXITED_WITH} {code}");
-    }
+    let Some(signal) = signal_of(code) else { return format!("Command exited with status {code}") };
     match signal_name(signal) {
         Some(name) => format!("Command terminated with signal {name}"),
         None => format!("Command terminated with signal {signal}"),
@@ -157,48 +230,53 @@ mod tests {
             lease_over: false,
         };
         let stopped = |code| ExitRecord { stopped: true, ..exit(code) };
-        let killed = TaskState::Killed;
-        let failed = TaskState::Failed;
-        let unhealthy = Some("health check failed");
+        let oom = |code| ExitRecord { oom: true, ..exit(code) };
+        let not_started = ExitRecord { failure: Some("no such user".into()), ..exit(1) };
+        let unhealthy = StopReason::unhealthy(None);
+        let unhealthy = Some(&unhealthy);
+        use ExitReason::*;
+        use TaskState::{Failed, Finished, Killed};
         let cases = [
-            (exit(0), None, TaskState::Finished, "Command exited with status 0", Some(0)),
-            (exit(1), None, failed, "Command exited with status 1", Some(1)),
-            (exit(255), None, failed, "Command exited with status 255", Some(255)),
-            (exit(139), None, failed, "Command terminated with signal Segmentation fault", {
-                Some(139)
-            }),
-            (exit(165), None, failed, "Command terminated with signal 37", Some(165)),
-            (stopped(143), None, killed, "Command terminated with signal Terminated", Some(143)),
-            (stopped(0), None, killed, "Command exited with status 0", Some(0)),
-            (stopped(137), unhealthy, killed, "health check failed", Some(137)),
-            (exit(1), unhealthy, failed, "Command exited with status 1", Some(1)),
+            (exit(0), None, Finished, Exited, "Command exited with status 0", Some(0)),
+            (exit(1), None, Failed, Exited, "Command exited with status 1", Some(1)),
+            (exit(255), None, Failed, Exited, "Command exited with status 255", Some(255)),
             (
-                ExitRecord { oom: true, ..exit(137) },
+                exit(139),
                 None,
-                failed,
-                { "Memory limit exceeded: Requested: 1MB" },
+                Failed,
+                Signaled,
+                "Command terminated with signal Segmentation fault",
+                Some(139),
+            ),
+            (exit(165), None, Failed, Signaled, "Command terminated with signal 37", Some(165)),
+            (
+                stopped(143),
+                None,
+                Killed,
+                Stopped,
+                "Command terminated with signal Terminated",
+                Some(143),
+            ),
+            (stopped(0), None, Killed, Stopped, "Command exited with status 0", Some(0)),
+            (stopped(137), unhealthy, Killed, HealthCheckFailed, "health check failed", Some(137)),
+            (exit(1), unhealthy, Failed, Exited, "Command exited with status 1", Some(1)),
+            (
+                oom(137),
+                None,
+                Failed,
+                OutOfMemory,
+                "Memory limit exceeded: Requested: 1MB",
                 Some(137),
             ),
-            (
-                ExitRecord { oom: true, ..exit(0) },
-                None,
-                TaskState::Finished,
-                { "Command exited with status 0" },
-                Some(0),
-            ),
-            (
-                ExitRecord { failure: Some("no such user".into()), ..exit(1) },
-                None,
-                failed,
-                { "no such user" },
-                None,
-            ),
+            (oom(0), None, Finished, Exited, "Command exited with status 0", Some(0)),
+            (not_started, None, Failed, StartFailed, "no such user", None),
         ];
         let spec = assignment("a", true).spec;
-        for (exit, reason, state, message, exit_code) in cases {
-            let told = terminal_status(&ContainerExit::Exited(exit.clone()), &spec, reason);
-            let expected = TerminalStatus::new(state, message.into(), exit_code);
-            assert_eq!(told, expected, "{exit:?}");
+        for (exit, stop_reason, state, reason, message, exit_code) in cases {
+            let status = terminal_status(&ContainerExit::Exited(exit.clone()), &spec, stop_reason);
+            let expected =
+                TerminalStatus { exit_code, ..TerminalStatus::new(state, reason, message.into()) };
+            assert_eq!(status, expected, "{exit:?}");
         }
     }
 
@@ -207,7 +285,8 @@ mod tests {
         let spec = assignment("a", true).spec;
         let told = terminal_status(&ContainerExit::ExecutorDied, &spec, None);
         assert_eq!((told.state, told.message.as_str()), (TaskState::Failed, "executor died"));
-        let told = terminal_status(&ContainerExit::ExecutorDied, &spec, Some("node went down"));
+        let told =
+            terminal_status(&ContainerExit::ExecutorDied, &spec, Some(&StopReason::NodeShutdown));
         assert_eq!((told.state, told.message.as_str()), (TaskState::Killed, "node went down"));
     }
 }

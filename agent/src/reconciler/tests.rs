@@ -1,8 +1,13 @@
 use super::fake::{Agent, FakeHost, exited, within};
 use super::*;
+use crate::ledger::{Change, Contents, Ledger, UNHEALTHY};
 use crate::samples::{assignment, image};
+use bramble_core::converge::ObservedState;
+use bramble_core::model::{Assignment, TaskId, TaskState, Time};
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskStatus};
 use bramble_protocol::executor::ExitRecord;
+use bramble_protocol::message::AssignmentSet;
+use std::sync::Arc;
 
 #[tokio::test]
 async fn a_task_is_cleaned_up_after_its_exit_is_persisted() {
@@ -243,7 +248,7 @@ async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
     within(agent.handle.stop_all()).await.unwrap();
     for id in ["a", "b"] {
         let killed = agent.until_state(id, TaskState::Killed).await;
-        assert_eq!(killed.message, crate::ledger::WENT_DOWN);
+        assert_eq!(killed.message, crate::ledger::NODE_SHUTDOWN);
         assert!(machine.log().contains(&format!("clean {id}")));
     }
     let more = vec![assignment("a", true), assignment("b", true), assignment("c", true)];

@@ -1,7 +1,7 @@
 //! Monitors a running task: its checks and, for a pod, the exits of its containers.
 
-use super::TaskEvent;
 use super::driver::{Container, Driver};
+use super::event::TaskEvent;
 use super::pod::PodWatch;
 use crate::checks::{CheckEvent, Checks, InitialCheckState};
 use bramble_core::model::Assignment;

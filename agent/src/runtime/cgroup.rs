@@ -198,10 +198,16 @@ impl TaskCgroup<'_> {
 
     /// Returns the path of a controller's v1 or v2 file, whether or not the file exists.
     pub(super) fn controller_file(&self, controller: &str, v1: &str, v2: &str) -> Option<PathBuf> {
-        if self.hierarchies.is_unified() {
-            return Some(self.hierarchies.unified.as_ref()?.join(&self.path).join(v2));
-        }
-        Some(self.hierarchies.v1_mount(controller)?.join(&self.path).join(v1))
+        Some(self.controller_dir(controller)?.join(if self.is_unified() { v2 } else { v1 }))
+    }
+
+    /// Returns the task's directory in a controller's hierarchy, whether or not it exists.
+    pub(super) fn controller_dir(&self, controller: &str) -> Option<PathBuf> {
+        let mount = match self.is_unified() {
+            true => self.hierarchies.unified.as_deref(),
+            false => self.hierarchies.v1_mount(controller),
+        };
+        Some(mount?.join(&self.path))
     }
 
     /// Creates the task's cgroup on a cgroup v2 host. libcontainer would also create it, but would
@@ -279,8 +285,8 @@ impl TaskCgroup<'_> {
     /// Returns the number of OOM kills, or 0 if the kernel does not count them.
     pub fn oom_kills(&self) -> u64 {
         self.controller_file("memory", "memory.oom_control", "memory.events")
-            .and_then(|file| fs::read_to_string(file).ok())
-            .map_or(0, |text| flat_keyed(&text, "oom_kill"))
+            .and_then(|file| flat_keyed(&file, "oom_kill"))
+            .unwrap_or(0)
     }
 
     /// Sets the CPU limit in microseconds per [`CPU_PERIOD_US`]; `None` removes it.
@@ -353,12 +359,10 @@ impl TaskCgroup<'_> {
     }
 }
 
-pub(super) fn flat_keyed(text: &str, key: &str) -> u64 {
-    text.lines()
-        .filter_map(|line| line.split_once(' '))
-        .find(|(name, _)| *name == key)
-        .and_then(|(_, value)| value.trim().parse().ok())
-        .unwrap_or(0)
+/// Reads one counter from a file of `key value` lines.
+pub(super) fn flat_keyed(path: &Path, key: &str) -> Option<u64> {
+    let counters = cgroups_rs::flat_keyed_to_hashmap(fs::File::open(path).ok()?).ok()?;
+    u64::try_from(*counters.get(key)?).ok()
 }
 
 fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
@@ -439,8 +443,10 @@ mod tests {
 
     #[test]
     fn counters_are_found_by_whole_key() {
-        let events = "low 0\noom 7\noom_kill 2\noom_group_kill 9\n";
-        assert_eq!(flat_keyed(events, "oom_kill"), 2);
-        assert_eq!(flat_keyed("oom_kill_disable 1", "oom_kill"), 0);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "low 0\noom 7\noom_kill 2\noom_group_kill 9\n").unwrap();
+        assert_eq!(flat_keyed(file.path(), "oom_kill"), Some(2));
+        fs::write(&file, "oom_kill_disable 1").unwrap();
+        assert_eq!(flat_keyed(file.path(), "oom_kill"), None);
     }
 }

@@ -2,18 +2,17 @@
 //! and building it has no side effects.
 
 use super::devices;
+use super::error::ConfigError;
 use super::files::OVERLAY_ROOT;
 use super::launch::{Host, Launch, LaunchImage};
 use super::limits;
 use super::mounts::{self, MountPlan, SANDBOX};
 use bramble_core::docker::{self, DEFAULT_CAPABILITIES, ParameterError, Parameters, Ulimit};
 use bramble_core::model::{TaskCommand, TaskImage};
-use bramble_protocol::setting::turn_on;
 use oci_spec::runtime::Spec;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use thiserror::Error;
 
 /// Maximum number of processes and threads of one container: enough for a large JVM, too few for a
 /// fork bomb to disable a Raspberry Pi.
@@ -25,47 +24,6 @@ pub const DEVICES_SUBCOMMAND: &str = "bind-dev";
 /// Prefix of the numbered environment variables that hold each device's path.
 const DEVICE_VARIABLE: &str = "BRAMBLE_DEVICE_";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
-#[derive(Debug, Error)]
-pub enum ConfigError {
-    #[error(transparent)]
-    Parameter(#[from] ParameterError),
-    #[error("this node does not allow apps to mount {path}: {}", turn_on("allow-host-volumes"))]
-    HostVolume { path: String },
-    #[error(
-        "the app requests {asked} open files (ulimit nofile), but this node allows {most}. \
-         Request fewer, or raise the node's limit (sysctl -w fs.nr_open={asked})"
-    )]
-    OpenFiles { asked: u64, most: u64 },
-    #[error("host path {path:?} of a volume must be absolute")]
-    VolumePath { path: String },
-    #[error("container path {path:?} of a volume must not be the root directory")]
-    VolumeTarget { path: String },
-    #[error("volume path {path} does not exist on this node")]
-    VolumeAbsent { path: String },
-    #[error("{0} volumes are not supported")]
-    VolumeKind(&'static str),
-    #[error(
-        "this node does not allow apps to access devices by path ({path}): {way}, or \
-         request the device with the label BRAMBLE_DEVICES"
-    )]
-    HostDevice { path: String, way: String },
-    #[error(
-        "device {path} does not exist on this node. Use the label BRAMBLE_DEVICES to \
-         schedule the app on the node that has the device"
-    )]
-    DeviceAbsent { path: String },
-    #[error("this node does not allow privileged containers: {}", turn_on("allow-privileged"))]
-    Privileged,
-    #[error("the app has no command. Set cmd or args, or use an image with a default command")]
-    NoCommand,
-    #[error("{path} is under {root}, which command tasks can read. Choose another data directory")]
-    DataDirVisible { path: String, root: String },
-    #[error("environment variable {0:?} has an invalid name or value")]
-    Environment(String),
-    #[error("the OCI configuration is malformed")]
-    Malformed(#[source] serde_json::Error),
-}
 
 /// The OCI config for a launch, plus the other settings that the executor needs.
 #[derive(Clone, Debug)]
@@ -373,5 +331,4 @@ fn resources(
 }
 
 #[cfg(test)]
-#[path = "config_tests.rs"]
 mod tests;

@@ -1,6 +1,6 @@
 //! Device nodes of a container, and which devices it may open.
 
-use super::config::ConfigError;
+use super::error::ConfigError;
 use super::launch::{Launch, LaunchDevice};
 use bramble_core::docker::{HostDevice, Parameters};
 use bramble_protocol::setting::turn_on;

@@ -1,11 +1,12 @@
 //! Errors of the runtime, named by the operation that failed.
 
 use super::cgroup::CgroupError;
-use super::config::ConfigError;
 use super::seccomp::SeccompProfileError;
+use bramble_core::docker::ParameterError;
 use bramble_protocol::codec::CodecError;
+use bramble_protocol::setting::turn_on;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 #[derive(Debug, Error)]
@@ -65,4 +66,52 @@ pub enum RuntimeError {
     Terminal(#[source] io::Error),
     #[error("the command could not be run: {0}")]
     NotExecuted(String),
+}
+
+impl RuntimeError {
+    pub(super) fn file(path: &Path, source: io::Error) -> Self {
+        RuntimeError::File { path: path.to_path_buf(), source }
+    }
+}
+
+/// Why a task's definition cannot be turned into a container on this node.
+#[derive(Debug, Error)]
+pub enum ConfigError {
+    #[error(transparent)]
+    Parameter(#[from] ParameterError),
+    #[error("this node does not allow apps to mount {path}: {}", turn_on("allow-host-volumes"))]
+    HostVolume { path: String },
+    #[error(
+        "the app requests {asked} open files (ulimit nofile), but this node allows {most}. \
+         Request fewer, or raise the node's limit (sysctl -w fs.nr_open={asked})"
+    )]
+    OpenFiles { asked: u64, most: u64 },
+    #[error("host path {path:?} of a volume must be absolute")]
+    VolumePath { path: String },
+    #[error("container path {path:?} of a volume must not be the root directory")]
+    VolumeTarget { path: String },
+    #[error("volume path {path} does not exist on this node")]
+    VolumeAbsent { path: String },
+    #[error("{0} volumes are not supported")]
+    VolumeKind(&'static str),
+    #[error(
+        "this node does not allow apps to access devices by path ({path}): {way}, or \
+         request the device with the label BRAMBLE_DEVICES"
+    )]
+    HostDevice { path: String, way: String },
+    #[error(
+        "device {path} does not exist on this node. Use the label BRAMBLE_DEVICES to \
+         schedule the app on the node that has the device"
+    )]
+    DeviceAbsent { path: String },
+    #[error("this node does not allow privileged containers: {}", turn_on("allow-privileged"))]
+    Privileged,
+    #[error("the app has no command. Set cmd or args, or use an image with a default command")]
+    NoCommand,
+    #[error("{path} is under {root}, which command tasks can read. Choose another data directory")]
+    DataDirVisible { path: String, root: String },
+    #[error("environment variable {0:?} has an invalid name or value")]
+    Environment(String),
+    #[error("the OCI configuration is malformed")]
+    Malformed(#[source] serde_json::Error),
 }

@@ -1,11 +1,10 @@
 //! The agent's side of running a command in a container: a child process with pipes or a terminal.
 //! Owns the exec directory and the terminal's master end.
 
-use super::{Runtime, RuntimeError, make_private};
+use super::error::RuntimeError;
+use super::run_dir::make_private;
 use bramble_protocol::codec;
-use bramble_protocol::executor::{
-    CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, LOG_FILE, SPEC_FILE,
-};
+use bramble_protocol::executor::{CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, LOG_FILE};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, UnixAddr, recvmsg};
 use std::fs::{self, File};
@@ -88,24 +87,18 @@ impl ExecSession {
     }
 }
 
-impl Runtime {
-    /// Runs a command in a running container, with the container's user, limits and seccomp filter.
-    ///
-    /// # Errors
-    /// The task is not running, or the command cannot be started.
-    pub async fn exec(
+/// Starts commands in containers through the `exec-in` subcommand.
+pub(super) struct ExecLauncher<'a> {
+    pub executable: &'a Path,
+}
+
+impl ExecLauncher<'_> {
+    pub(super) async fn start(
         &self,
-        task_id: &str,
+        task_dir: &Path,
         request: ExecRequest,
     ) -> Result<ExecSession, RuntimeError> {
-        if request.command.first().is_none_or(|program| program.is_empty()) {
-            return Err(RuntimeError::NoCommand);
-        }
-        let task_dir = self.task_dir(task_id)?;
-        if !task_dir.join(SPEC_FILE).exists() {
-            return Err(RuntimeError::NoTask(task_id.to_string()));
-        }
-        let dir = ExecDir::make(&task_dir, &request)?;
+        let dir = ExecDir::make(task_dir, &request)?;
         match request.tty {
             true => self.exec_terminal(dir, &request).await,
             false => self.exec_pipes(dir),
@@ -113,13 +106,13 @@ impl Runtime {
     }
 
     fn command(&self, dir: &Path) -> Command {
-        let mut command = Command::new(&self.shared.config.executable);
+        let mut command = Command::new(self.executable);
         command.arg("exec-in").arg(dir).env_clear().current_dir("/").kill_on_drop(true);
         command
     }
 
     fn spawn(&self, mut command: Command) -> Result<Child, RuntimeError> {
-        let executable = self.shared.config.executable.clone();
+        let executable = self.executable.to_path_buf();
         command.spawn().map_err(|source| RuntimeError::Spawn { executable, source })
     }
 

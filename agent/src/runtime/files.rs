@@ -3,7 +3,7 @@
 //! secret.
 
 use super::launch::Launch;
-use super::mounts;
+use super::mounts::{self, NAME_RESOLUTION_FILES};
 use super::resolv_conf::ResolvConf;
 use bramble_core::docker::{HOST_GATEWAY, Parameters};
 use std::fmt::Write as _;
@@ -27,8 +27,6 @@ const ETC_COPIED: [&str; 8] = [
     "os-release",
     "mime.types",
 ];
-/// The name resolution files in the container's `/etc`.
-pub const NAME_RESOLUTION_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 /// Largest host file that is copied, in bytes.
 const COPY_BYTES_MAX: u64 = 128 * 1024;
 

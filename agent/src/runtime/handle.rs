@@ -1,7 +1,7 @@
 //! The agent's connection to one executor, which is read until the task exits. Detects a dead
 //! executor, and must never report an exit that differs from the exit record.
 
-use super::RuntimeError;
+use super::error::RuntimeError;
 use super::process;
 use bramble_protocol::codec::{self, FRAME_HEAD_BYTES};
 use bramble_protocol::executor::{
@@ -30,15 +30,6 @@ const STOP_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest frame an executor sends, in bytes.
 const STATE_BYTES_MAX: usize = 64 * 1024;
 
-/// The outcome of a task, as observed through its executor.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ExecutorExit {
-    Exited(ExitRecord),
-    /// The executor died, taking its container with it. [`super::Runtime::clean`] must remove the
-    /// leftovers.
-    ExecutorDied,
-}
-
 /// The state of a task that has not exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -50,7 +41,8 @@ pub enum Phase {
 #[derive(Clone, Debug)]
 enum ExecutorState {
     Alive(Phase),
-    Ended(ExecutorExit),
+    /// `None` if the executor died.
+    Ended(Option<ExitRecord>),
 }
 
 /// A task with a running executor. Dropping the handle does not affect the task.
@@ -89,7 +81,7 @@ impl TaskHandle {
         let settled = seen.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
         match settled.as_deref() {
             Ok(ExecutorState::Alive(_)) => Ok(()),
-            Ok(ExecutorState::Ended(ExecutorExit::Exited(record))) => match &record.failure {
+            Ok(ExecutorState::Ended(Some(record))) => match &record.failure {
                 // The command did start, but has already exited.
                 None => Ok(()),
                 Some(reason) => Err(RuntimeError::NotStarted(reason.clone())),
@@ -143,14 +135,15 @@ impl TaskHandle {
         });
     }
 
-    /// Waits until the task has exited.
-    pub async fn wait(&self) -> ExecutorExit {
+    /// Waits until the task has exited. Returns `None` if the executor died, taking the container with
+    /// it; the caller must then clean up the task.
+    pub async fn wait(&self) -> Option<ExitRecord> {
         let mut seen = self.state.clone();
         match seen.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
             Ok(ExecutorState::Ended(ended)) => ended.clone(),
             // The connection's reader task was dropped with its runtime, so no more updates can
             // arrive.
-            _ => ExecutorExit::ExecutorDied,
+            _ => None,
         }
     }
 
@@ -239,8 +232,8 @@ async fn follow(
             Ok(FromExecutor::Stopping { .. }) => {
                 tell.send_replace(ExecutorState::Alive(Phase::Stopping))
             }
-            Ok(FromExecutor::Exited(record)) => break ExecutorExit::Exited(record),
-            Ok(FromExecutor::Failed { message }) => break ExecutorExit::Exited(failed(message)),
+            Ok(FromExecutor::Exited(record)) => break Some(record),
+            Ok(FromExecutor::Failed { message }) => break Some(failed(message)),
             Err(_closed) => match after_close(&dir).await {
                 Closed::Ended(ended) => break ended,
                 Closed::Reconnected(new_reader, new_writer) => {
@@ -259,7 +252,8 @@ fn failed(message: String) -> ExitRecord {
 }
 
 enum Closed {
-    Ended(ExecutorExit),
+    /// `None` if the executor died.
+    Ended(Option<ExitRecord>),
     Reconnected(OwnedReadHalf, OwnedWriteHalf),
 }
 
@@ -275,7 +269,7 @@ async fn after_close(dir: &Path) -> Closed {
         None => true,
     };
     if let Some(record) = read_file::<ExitRecord>(&dir.join(EXIT_FILE)) {
-        return Closed::Ended(ExecutorExit::Exited(record));
+        return Closed::Ended(Some(record));
     }
     if !gone {
         if let Ok((reader, writer)) = open(dir).await {
@@ -286,7 +280,7 @@ async fn after_close(dir: &Path) -> Closed {
             let _refused = process::kill(key);
         }
     }
-    Closed::Ended(ExecutorExit::ExecutorDied)
+    Closed::Ended(None)
 }
 
 /// Reads a CBOR file; `None` if it is missing or incomplete.

@@ -2,7 +2,7 @@
 //! that the kernel accepts. libcontainer sets the initial limits.
 
 use super::cgroup::{CPU_PERIOD_US, CgroupError, TaskCgroup};
-use super::config::ConfigError;
+use super::error::ConfigError;
 use bramble_core::docker::Ulimit;
 use bramble_core::model::TaskSpec;
 use std::fs;

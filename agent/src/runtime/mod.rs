@@ -17,17 +17,20 @@ mod limits;
 mod mounts;
 pub mod process;
 mod resolv_conf;
+mod run_dir;
 pub mod seccomp;
 mod start;
 mod systemd;
 mod usage;
 
-pub use error::RuntimeError;
+pub use error::{ConfigError, RuntimeError};
 pub use exec::{ExecRequest, ExecSession, ExecStreams};
-pub use handle::{ExecutorExit, Phase, TaskHandle};
+pub use handle::{Phase, TaskHandle};
 pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory};
 pub use mounts::SANDBOX;
+pub use run_dir::tasks_in;
 pub use systemd::{executors_cgroup, stop_for_shutdown};
+pub use usage::CgroupUsage;
 
 use bramble_core::model::TaskSpec;
 use bramble_oci::DirectoryOwner;
@@ -36,11 +39,11 @@ use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
 };
 use handle::{InitialState, read_file};
-use sha2::{Digest, Sha256};
+use run_dir::{TASKS_DIR, dir_name, make_private};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
+use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,17 +57,6 @@ const CREATIONS_MAX: usize = 8;
 const ADOPT_TIMEOUT_S: u64 = 10;
 /// Maximum wait for a killed executor to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest task ID that is used unchanged as a directory name, in bytes. File names are limited to
-/// 255.
-const NAME_BYTES_MAX: usize = 200;
-/// Number of bytes of a longer task ID that are kept in the directory name.
-const NAME_PREFIX_BYTES: usize = 120;
-/// Separates the prefix of a long ID from its hash. Task IDs never contain this character.
-const NAME_HASH_MARK: char = '~';
-
-/// Directory in the run directory that has one directory for each task.
-const TASKS_DIR: &str = "tasks";
-
 /// Node settings for the runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeConfig {
@@ -227,6 +219,50 @@ impl Runtime {
         run_blocking(move || Ok(shared.host.hierarchies.task(&cgroup).resize(&spec)?)).await
     }
 
+    /// Runs a command in a running container, with the container's user, limits and seccomp filter.
+    ///
+    /// # Errors
+    /// The task is not running, or the command cannot be started.
+    pub async fn exec(
+        &self,
+        task_id: &str,
+        request: ExecRequest,
+    ) -> Result<ExecSession, RuntimeError> {
+        if request.command.first().is_none_or(|program| program.is_empty()) {
+            return Err(RuntimeError::NoCommand);
+        }
+        let task_dir = self.task_dir(task_id)?;
+        if !task_dir.join(SPEC_FILE).exists() {
+            return Err(RuntimeError::NoTask(task_id.to_string()));
+        }
+        let launcher = exec::ExecLauncher { executable: &self.shared.config.executable };
+        launcher.start(&task_dir, request).await
+    }
+
+    /// Returns a task's resource usage, or `None` if it has no cgroup.
+    pub fn usage(&self, task_id: &str) -> Option<CgroupUsage> {
+        usage::read(&self.hierarchies().task(&self.cgroup_of(task_id).ok()?))
+    }
+
+    /// Points a bridge task at the node's DNS server, unless its app specifies its own.
+    ///
+    /// # Errors
+    /// The task's file cannot be written.
+    pub fn set_dns_server(&self, task_id: &str, server: Ipv4Addr) -> Result<(), RuntimeError> {
+        let dir = self.task_dir(task_id)?;
+        resolv_conf::set_dns_server(&dir, server).map_err(|source| RuntimeError::file(&dir, source))
+    }
+
+    /// Keeps every task's `resolv.conf` in step with the host's. Runs until dropped.
+    pub async fn follow_resolv_conf(&self) {
+        resolv_conf::follow_host(&self.shared.config.run_dir).await;
+    }
+
+    /// Moves a process that outlives the agent out of the systemd service's cgroup, if there is one.
+    pub fn detach_from_service(&self, pid: i32) {
+        systemd::detach_from_service(self.hierarchies(), &self.shared.config.cgroup_parent, pid);
+    }
+
     /// Removes a task's executor, processes, cgroups, overlay and run directory, but not its
     /// sandbox. Skips anything that does not exist.
     ///
@@ -335,7 +371,7 @@ impl Shared {
         }
         limits::check_files(&configured.parameters.ulimits)?;
         if let Some(path) = mounts::absent_volume(&launch, &configured.parameters) {
-            return Err(config::ConfigError::VolumeAbsent { path }.into());
+            return Err(ConfigError::VolumeAbsent { path }.into());
         }
         // A leftover cgroup (from a crash, or frozen) would block container creation.
         let task = self.host.hierarchies.task(&cgroup);
@@ -346,7 +382,7 @@ impl Shared {
         task.make()?;
         task.restrict_devices(&configured)?;
         files::write_name_resolution_files(&launch, &configured.parameters, dir)
-            .map_err(|source| file_error(dir, source))?;
+            .map_err(|source| RuntimeError::file(dir, source))?;
         let rootfs = self.rootfs(&launch, dir)?;
         let filter = match &configured.confined_with {
             None => None,
@@ -356,8 +392,7 @@ impl Shared {
         let spec = ExecutorSpec {
             protocol: EXECUTOR_PROTOCOL,
             task_id: launch.assignment.task_id.as_str().to_string(),
-            oci_config: serde_json::to_string(&configured.spec)
-                .map_err(config::ConfigError::Malformed)?,
+            oci_config: serde_json::to_string(&configured.spec).map_err(ConfigError::Malformed)?,
             rootfs,
             sandbox: text(&launch.sandbox),
             seccomp_bpf: filter,
@@ -381,14 +416,14 @@ impl Shared {
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
         let path = dir.join(SPEC_FILE);
-        fs::write(&path, bytes).map_err(|source| file_error(&path, source))
+        fs::write(&path, bytes).map_err(|source| RuntimeError::file(&path, source))
     }
 
     fn rootfs(&self, launch: &Launch, dir: &Path) -> Result<RootFs, RuntimeError> {
         let work_dir = &launch.work_dir;
         let Some(image) = &launch.image else {
             let root = files::make_command_root(dir, work_dir)
-                .map_err(|source| file_error(dir, source))?;
+                .map_err(|source| RuntimeError::file(dir, source))?;
             return Ok(RootFs::Directory { path: text(&root) });
         };
         Ok(RootFs::Overlay {
@@ -402,7 +437,7 @@ impl Shared {
     fn clean(&self, dir: &Path) -> Result<(), RuntimeError> {
         // Kill the executor first, or it could recreate what is being removed.
         if let Some(key) = read_file::<ProcessKey>(&dir.join(PID_FILE)) {
-            process::kill(key).map_err(|source| file_error(&dir.join(PID_FILE), source))?;
+            process::kill(key).map_err(|source| RuntimeError::file(&dir.join(PID_FILE), source))?;
             if !process::wait_for_exit(key, KILL_TIMEOUT) {
                 return Err(RuntimeError::ExecutorStuck { pid: key.pid });
             }
@@ -430,7 +465,7 @@ fn remove_written(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
         remove_dir(&dir)?;
     }
     if let Some(parent) = parent {
-        for name in files::NAME_RESOLUTION_FILES {
+        for name in mounts::NAME_RESOLUTION_FILES {
             let _not_there = fs::remove_file(parent.join(name));
         }
         // Remove the parent only if it is empty, since another process may keep files there.
@@ -455,21 +490,9 @@ fn remove_command_tmp(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
 
 fn remove_dir(dir: &Path) -> Result<(), RuntimeError> {
     match fs::remove_dir_all(dir) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(file_error(dir, e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(RuntimeError::file(dir, e)),
         _ => Ok(()),
     }
-}
-
-fn make_private(dir: &Path) -> Result<(), RuntimeError> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|source| file_error(dir, source))
-}
-
-fn file_error(path: &Path, source: io::Error) -> RuntimeError {
-    RuntimeError::File { path: path.to_path_buf(), source }
 }
 
 fn text(path: &Path) -> String {
@@ -484,61 +507,9 @@ where
     tokio::task::spawn_blocking(work).await.map_err(|_| RuntimeError::Cancelled)?
 }
 
-/// Returns the name of a task's directory and cgroup.
-fn dir_name(task_id: &str) -> Result<String, RuntimeError> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-+:@".contains(c);
-    if task_id.is_empty() || task_id.starts_with('.') || !task_id.chars().all(plain) {
-        return Err(RuntimeError::TaskId(task_id.to_string()));
-    }
-    if task_id.len() <= NAME_BYTES_MAX {
-        return Ok(task_id.to_string());
-    }
-    let hash = hex::encode(&Sha256::digest(task_id)[..16]);
-    Ok(format!("{}{NAME_HASH_MARK}{hash}", &task_id[..NAME_PREFIX_BYTES]))
-}
-
-/// Returns the IDs of all tasks in a run directory, even if they belong to another node.
-///
-/// # Errors
-/// The directory cannot be read.
-pub fn tasks_in(run_dir: &Path) -> Result<Vec<String>, RuntimeError> {
-    let tasks = run_dir.join(TASKS_DIR);
-    let entries = match fs::read_dir(&tasks) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|source| file_error(&tasks, source))?,
-    };
-    let mut ids: Vec<String> = entries
-        .flatten()
-        .filter(|e| e.file_type().is_ok_and(|t| t.is_dir()))
-        .filter_map(|e| id_of(&e.path()))
-        .collect();
-    ids.sort();
-    Ok(ids)
-}
-
-fn id_of(dir: &Path) -> Option<String> {
-    let name = dir.file_name()?.to_str()?.to_string();
-    if !name.contains(NAME_HASH_MARK) {
-        return Some(name);
-    }
-    read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)).map(|spec| spec.task_id)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn task_ids_name_directories() {
-        assert_eq!(dir_name("web.instance-1._app.2").expect("plain"), "web.instance-1._app.2");
-        let long = "x".repeat(900);
-        let name = dir_name(&long).expect("long");
-        assert!(name.len() < 200 && name.contains(NAME_HASH_MARK));
-        assert_ne!(name, dir_name(&"x".repeat(901)).expect("longer"));
-        for bad in ["", ".", "..", ".hidden", "a/b", "../x", "a\0b", "a b", "ü"] {
-            assert!(matches!(dir_name(bad), Err(RuntimeError::TaskId(_))), "{bad:?}");
-        }
-    }
 
     #[test]
     fn releases_are_compared_by_number() {

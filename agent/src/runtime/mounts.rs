@@ -2,8 +2,7 @@
 //! volume directories. Must never expose more of the host to a command task than docs/guides/images.md
 //! lists.
 
-use super::config::ConfigError;
-use super::files::NAME_RESOLUTION_FILES;
+use super::error::ConfigError;
 use super::launch::{Host, Launch};
 use bramble_core::docker::Parameters;
 use bramble_core::model::{TaskNetwork, Volume, VolumeMode};
@@ -11,6 +10,8 @@ use bramble_protocol::executor::ExecutorSecrets;
 use serde_json::{Value, json};
 use std::path::{Component, Path, PathBuf};
 
+/// The name resolution files in the container's `/etc`.
+pub const NAME_RESOLUTION_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 /// Path of a task's sandbox in its container, as in Mesos.
 pub const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Host directories whose programs a command task may run.

@@ -3,7 +3,8 @@
 //!
 //! As in Docker, a file that the container has modified is left alone.
 
-use super::{Runtime, RuntimeError, file_error, read_file};
+use super::handle::read_file;
+use super::run_dir::{TASKS_DIR, dir_name, tasks_in};
 use bramble_protocol::codec;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -108,38 +109,33 @@ fn update(dir: &Path, host: &HostFiles, gateway: Option<Ipv4Addr>) -> io::Result
     if unmodified && changed { record.write(dir, host) } else { Ok(()) }
 }
 
-impl Runtime {
-    /// Points a bridge task at the node's DNS server, unless its app specifies its own.
-    ///
-    /// # Errors
-    /// The task's file cannot be written.
-    pub fn set_dns_server(&self, task_id: &str, server: Ipv4Addr) -> Result<(), RuntimeError> {
-        let dir = self.task_dir(task_id)?;
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-        update(&dir, &HostFiles::read(), Some(server)).map_err(|source| file_error(&dir, source))
-    }
+/// Points the task in `dir` at the node's DNS server, unless its app specifies its own.
+pub(super) fn set_dns_server(dir: &Path, server: Ipv4Addr) -> io::Result<()> {
+    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    update(dir, &HostFiles::read(), Some(server))
+}
 
-    /// Updates every task's file whenever the host's files change. Runs until dropped.
-    pub async fn follow_resolv_conf(&self) {
-        let mut known = None;
-        loop {
-            let host = Some(HostFiles::read());
-            if host != known {
-                known = host;
-                let runtime = self.clone();
-                let _cancelled = tokio::task::spawn_blocking(move || runtime.update_all()).await;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+/// Updates every task's file whenever the host's files change. Runs until dropped.
+pub(super) async fn follow_host(run_dir: &Path) {
+    let mut known = None;
+    loop {
+        let host = Some(HostFiles::read());
+        if host != known {
+            known = host;
+            let run_dir = run_dir.to_path_buf();
+            let _cancelled = tokio::task::spawn_blocking(move || update_all(&run_dir)).await;
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
 
-    fn update_all(&self) {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-        let host = HostFiles::read();
-        for task_id in self.list().unwrap_or_default() {
-            if let Ok(Err(error)) = self.task_dir(&task_id).map(|dir| update(&dir, &host, None)) {
-                tracing::warn!(task_id, %error, "failed to update a task's resolv.conf");
-            }
+fn update_all(run_dir: &Path) {
+    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let host = HostFiles::read();
+    for task_id in tasks_in(run_dir).unwrap_or_default() {
+        let dir = dir_name(&task_id).map(|name| run_dir.join(TASKS_DIR).join(name));
+        if let Ok(Err(error)) = dir.map(|dir| update(&dir, &host, None)) {
+            tracing::warn!(task_id, %error, "failed to update a task's resolv.conf");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Starts a task's executor, and waits until it has created the container or failed.
 
-use super::RuntimeError;
+use super::error::RuntimeError;
 use super::handle::{self, InitialState, TaskHandle, read_file};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{EXIT_FILE, ExecutorSecrets, ExitRecord};

@@ -1,8 +1,11 @@
 //! Lets tasks outlive bramble's systemd service, and stops them when the host shuts down.
 
+use super::cgroup::Hierarchies;
 use super::handle::{self, InitialState};
-use super::{Runtime, TASKS_DIR};
+use super::run_dir::TASKS_DIR;
 use bramble_protocol::executor::SHUTDOWN_GRACE;
+use cgroups_rs::hierarchies::V2;
+use cgroups_rs::{Cgroup, CgroupPid};
 use futures_util::future::join_all;
 use std::fs;
 use std::path::Path;
@@ -13,27 +16,27 @@ pub fn executors_cgroup(cgroup_parent: &str) -> String {
     format!("{}.executors", cgroup_parent.trim_end_matches('/'))
 }
 
-impl Runtime {
-    /// Moves a process that outlives the agent out of the service's cgroup, where systemd would
-    /// report it as left over at each restart. Does nothing unless systemd started this process.
-    pub fn detach_from_service(&self, pid: i32) {
-        let hierarchies = self.hierarchies();
-        let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string());
-        let Some(root) = hierarchies.unified.as_ref() else { return };
-        if !is_service || !hierarchies.is_unified() {
-            return;
-        }
-        let cgroup = executors_cgroup(&self.shared.config.cgroup_parent);
-        let dir = root.join(cgroup.trim_start_matches('/'));
-        // The kernel takes milliseconds to migrate a process, which must not delay a task's start.
-        tokio::task::spawn_blocking(move || {
-            let moved = fs::create_dir_all(&dir)
-                .and_then(|()| fs::write(dir.join("cgroup.procs"), pid.to_string()));
-            if let Err(error) = moved {
-                tracing::debug!(pid, %error, "failed to move process out of the service's cgroup");
-            }
-        });
+/// Moves a process that outlives the agent out of the service's cgroup, where systemd would report it
+/// as left over at each restart. Does nothing unless systemd started this process.
+pub(super) fn detach_from_service(hierarchies: &Hierarchies, cgroup_parent: &str, pid: i32) {
+    let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string());
+    if !is_service || !hierarchies.is_unified() {
+        return;
     }
+    let path = executors_cgroup(cgroup_parent).trim_start_matches('/').to_string();
+    // The kernel takes milliseconds to migrate a process, which must not delay a task's start.
+    tokio::task::spawn_blocking(move || {
+        // An empty controller list leaves the ancestors, which belong to systemd, unchanged.
+        let moved =
+            Cgroup::new_with_specified_controllers(Box::new(V2::new()), &path, Some(Vec::new()))
+                .and_then(|_| {
+                    Cgroup::load(Box::new(V2::new()), &path)
+                        .add_task_by_tgid(CgroupPid::from(pid as u64))
+                });
+        if let Err(error) = moved {
+            tracing::debug!(pid, %error, "failed to move process out of the service's cgroup");
+        }
+    });
 }
 
 /// Stops every container with its stop signal, waits for them and returns how many were stopped.

@@ -1,7 +1,8 @@
 //! Reads a task's resource usage from its cgroup.
 
-use super::Runtime;
 use super::cgroup::{TaskCgroup, flat_keyed};
+use cgroups_rs::cpuacct::CpuAcctController;
+use cgroups_rs::memory::MemController;
 use std::fs::read_to_string;
 
 /// CPU time and memory used by a task.
@@ -12,36 +13,35 @@ pub struct CgroupUsage {
     pub memory_bytes: u64,
 }
 
-impl Runtime {
-    /// Returns a task's resource usage, or `None` if it has no cgroup.
-    pub fn usage(&self, task_id: &str) -> Option<CgroupUsage> {
-        let cgroup = self.cgroup_of(task_id).ok()?;
-        self.hierarchies().task(&cgroup).usage()
-    }
+/// Returns a task's usage, or `None` if its cgroup does not exist.
+pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
+    let (busy_ms, memory_bytes) = match cgroup.is_unified() {
+        true => read_v2(cgroup)?,
+        false => read_v1(cgroup)?,
+    };
+    // Raspberry Pi OS boots without the memory controller.
+    let of_processes = || cgroup.processes().into_iter().filter_map(proportional_bytes).sum();
+    Some(CgroupUsage { busy_ms, memory_bytes: memory_bytes.unwrap_or_else(of_processes) })
 }
 
-impl TaskCgroup<'_> {
-    fn usage(&self) -> Option<CgroupUsage> {
-        let text =
-            |controller, v1, v2| read_to_string(self.controller_file(controller, v1, v2)?).ok();
-        let number = |text: String| text.trim().parse::<u64>().ok();
-        let busy_ms = match self.is_unified() {
-            true => flat_keyed(&text("cpu", "", "cpu.stat")?, "usage_usec") / 1000,
-            false => number(text("cpuacct", "cpuacct.usage", "")?)? / 1_000_000,
-        };
-        let memory = text("memory", "memory.usage_in_bytes", "memory.current").and_then(number);
-        let stat = text("memory", "memory.stat", "memory.stat").unwrap_or_default();
-        let files = match self.is_unified() {
-            true => flat_keyed(&stat, "inactive_file"),
-            false => flat_keyed(&stat, "total_inactive_file"),
-        };
-        let memory_bytes = match memory {
-            Some(bytes) => bytes.saturating_sub(files),
-            // Raspberry Pi OS boots without the memory controller.
-            None => self.processes().into_iter().filter_map(proportional_bytes).sum(),
-        };
-        Some(CgroupUsage { busy_ms, memory_bytes })
-    }
+fn read_v1(cgroup: &TaskCgroup<'_>) -> Option<(u64, Option<u64>)> {
+    let dir = |controller| cgroup.controller_dir(controller).filter(|dir| dir.is_dir());
+    let cpu = CpuAcctController::new(dir("cpuacct")?).cpuacct();
+    let memory = dir("memory").map(|dir| MemController::new(dir, false).memory_stat());
+    let bytes =
+        memory.map(|memory| memory.usage_in_bytes.saturating_sub(memory.stat.total_inactive_file));
+    // A cgroup that was removed in the meantime has an empty `stat`.
+    (!cpu.stat.is_empty()).then_some((cpu.usage / 1_000_000, bytes))
+}
+
+/// Avoids `MemController`, whose v2 reader panics if the cgroup is removed during the read.
+fn read_v2(cgroup: &TaskCgroup<'_>) -> Option<(u64, Option<u64>)> {
+    let dir = cgroup.controller_dir("cpu")?;
+    let busy_us = flat_keyed(&dir.join("cpu.stat"), "usage_usec")?;
+    let current = read_to_string(dir.join("memory.current")).ok();
+    let current = current.and_then(|text| text.trim().parse::<u64>().ok());
+    let inactive = flat_keyed(&dir.join("memory.stat"), "inactive_file").unwrap_or(0);
+    Some((busy_us / 1000, current.map(|bytes| bytes.saturating_sub(inactive))))
 }
 
 /// Returns a process's PSS: its resident memory, with shared pages divided among their users.
@@ -64,7 +64,7 @@ mod tests {
         fs::write(task.join("cpu.stat"), "usage_usec 5000\n").unwrap();
         fs::write(task.join("cgroup.procs"), format!("{}\n", std::process::id())).unwrap();
         let hierarchies = Hierarchies { unified: Some(root.path().into()), ..Default::default() };
-        let used = hierarchies.task("task").usage().unwrap();
+        let used = super::read(&hierarchies.task("task")).unwrap();
         assert!(used.busy_ms == 5 && used.memory_bytes > 100 << 10, "{used:?}");
     }
 }

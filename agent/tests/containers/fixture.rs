@@ -2,7 +2,7 @@
 //! a leak check after the test.
 
 use bramble_agent::runtime::{
-    ExecutorExit, Launch, LaunchImage, PodContext, Runtime, RuntimeConfig, TaskHandle, process,
+    Launch, LaunchImage, PodContext, Runtime, RuntimeConfig, TaskHandle, process,
 };
 use bramble_core::model::{
     AppId, Assignment, InstanceId, Resources, TaskCommand, TaskId, TaskImage, TaskNetwork,
@@ -140,10 +140,7 @@ impl Fixture {
     }
 
     pub fn exited(&self, handle: &mut TaskHandle) -> Outcome<ExitRecord> {
-        match self.block(handle.wait())? {
-            ExecutorExit::Exited(record) => Ok(record),
-            ExecutorExit::ExecutorDied => Err("the executor died".into()),
-        }
+        self.block(handle.wait())?.ok_or_else(|| "the executor died".into())
     }
 
     pub fn clean(&self, id: &str) -> Outcome {

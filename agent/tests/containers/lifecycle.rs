@@ -2,7 +2,7 @@
 
 use crate::Case;
 use crate::fixture::{Fixture, Outcome, expect, text, until, wait_dead};
-use bramble_agent::runtime::{Adopted, ExecutorExit, Phase, RuntimeError, process};
+use bramble_agent::runtime::{Adopted, Phase, RuntimeError, process};
 use bramble_core::model::TaskCommand;
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ fn executor_death_takes_the_container(ground: Fixture) -> Outcome {
         let init = handle.init();
         process::kill(ground.executor_of(id)?).map_err(text)?;
         let ended = ground.block(handle.wait())?;
-        expect(ended == ExecutorExit::ExecutorDied, format!("{ended:?}"))?;
+        expect(ended.is_none(), format!("{ended:?}"))?;
         wait_dead(init)?;
         let adopted = ground.block(ground.runtime.adopt(id))?.map_err(text)?;
         expect(matches!(adopted, Adopted::Dead), format!("{adopted:?}"))?;

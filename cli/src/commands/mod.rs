@@ -14,7 +14,7 @@ mod workloads;
 
 pub use args::GlobalArgs;
 
-use crate::client::{Client, encode};
+use crate::client::Client;
 use anyhow::Result;
 use clap::Subcommand;
 
@@ -54,7 +54,9 @@ pub enum ClientCommand {
     /// List tasks
     Ps(workloads::ps::PsArgs),
     /// Print the logs of a task or app
-    #[command(after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100")]
+    #[command(
+        after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100\n  bramble logs web --since 10m --timestamps"
+    )]
     Logs(workloads::logs::LogsArgs),
     /// Run a command in a running task
     #[command(

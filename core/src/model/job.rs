@@ -118,7 +118,8 @@ pub const LATE_MS: u64 = 60_000;
 const UNREACHABLE_TIMEOUT_MS: u64 = 60_000;
 /// How many seconds a run of a non-concurrent job continues without a master, by default.
 pub const DISCONNECT_S: u64 = 60;
-/// The message of a run that was stopped because of its job's time limit.
+/// The message of a run that was stopped because of its job's time limit. The CLI matches it
+/// when a master reports no exit reason, so it must not change.
 pub const TIME_LIMIT_MESSAGE: &str = "it took longer than its job allows (maxCompletionTime)";
 
 impl Job {
@@ -340,6 +341,9 @@ pub struct PastRun {
     pub message: String,
     /// The last task and where it ran; `None` if the run was never scheduled.
     pub last: Option<(TaskId, AgentId, String)>,
+    /// `None` before [`crate::level::EXIT_REASONS`], or if the agent did not report one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<crate::model::ExitReason>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

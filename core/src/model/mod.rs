@@ -46,6 +46,7 @@ pub use spec::ports::*;
 pub use spec::resources::*;
 pub use state::*;
 pub use tasks::assignment::*;
+pub use tasks::exit_reason::*;
 pub use tasks::history::*;
 pub use tasks::instance::*;
 pub use tasks::pod_status::*;

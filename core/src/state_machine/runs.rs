@@ -5,19 +5,48 @@ use crate::command::{Rejection, RunReport};
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    ACTIVE_RUNS_MAX, App, Cause, FailedAttempt, Goal, Instance, InstanceId, Job, JobName,
-    LaunchDelay, Outcome, Owner, PastRun, Run, RunCounts, State, TIME_LIMIT_MESSAGE, Task, TaskId,
-    TaskState, TaskStatus, Time, Trigger,
+    ACTIVE_RUNS_MAX, App, Cause, ExitReason, FailedAttempt, Goal, Instance, InstanceId, Job,
+    JobName, LaunchDelay, Outcome, Owner, PastRun, Run, RunCounts, State, TIME_LIMIT_MESSAGE, Task,
+    TaskId, TaskState, TaskStatus, Time, Trigger,
 };
 use std::sync::Arc;
 
 /// The message of a run whose node was lost.
-const NO_OUTCOME: &str = "its machine went away: it may have ended its work or not";
+const NODE_LOST: &str = "the node became unreachable, so the outcome is unknown";
+/// The same message before [`level::EXIT_REASONS`]. Masters of all versions must store the same text.
+const NODE_LOST_LEGACY: &str = "its machine went away: it may have ended its work or not";
 /// The message of a queued run that was dropped.
 const DISABLED: &str = "its job was disabled before it started";
 
-/// A run's outcome, exit code and message.
-type RunResult = (Outcome, Option<i32>, String);
+/// How a run ended.
+struct RunResult {
+    outcome: Outcome,
+    exit_code: Option<i32>,
+    reason: Option<ExitReason>,
+    message: String,
+}
+
+impl RunResult {
+    /// A result without an exit code.
+    fn new(outcome: Outcome, reason: ExitReason, message: &str) -> Self {
+        Self { outcome, exit_code: None, reason: Some(reason), message: message.into() }
+    }
+
+    fn stopped(message: &str) -> Self {
+        Self::new(Outcome::Killed, ExitReason::Stopped, message)
+    }
+
+    fn overdue() -> Self {
+        Self::new(Outcome::Failed, ExitReason::TimeLimitExceeded, TIME_LIMIT_MESSAGE)
+    }
+
+    /// The result that an `async` run reported through the API.
+    fn reported(code: i32) -> Self {
+        let outcome = if code == 0 { Outcome::Succeeded } else { Outcome::Failed };
+        let message = format!("status {code} was reported");
+        Self { outcome, exit_code: Some(code), reason: None, message }
+    }
+}
 
 /// Adds a run. If the job is not concurrent, the run is queued behind the others, and a scheduled
 /// or parent-triggered start is merged into an already queued run.
@@ -92,7 +121,7 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
         let Owner::Job(run) = &mut instance.owner else { continue };
         if job.disabled && !before.disabled && run.cause != Cause::Request {
             let scheduled = run.cause == Cause::Schedule;
-            events.extend(finish(state, &id, None, (Outcome::Killed, None, DISABLED.into())));
+            events.extend(finish(state, &id, None, RunResult::stopped(DISABLED)));
             if let Some(record) = state.jobs.get_mut(&job.name).filter(|_| scheduled) {
                 let left = &mut Arc::make_mut(record).left;
                 *left = left.map(|left| left.saturating_add(1));
@@ -140,30 +169,35 @@ pub(super) fn task_ended(
     let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
     // The task may have run without its exit being observed, for example during a power failure.
     let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
-    let with = |outcome| (outcome, status.exit_code, exit_message(task, status));
+    let with = |outcome| RunResult {
+        outcome,
+        exit_code: status.exit_code,
+        reason: status.reason,
+        message: exit_message(task, status),
+    };
     let end = match run.reported.take() {
-        Some(code) if reports => as_reported(code),
-        None if reports => (Outcome::Unreported, None, String::new()),
+        Some(code) if reports => RunResult::reported(code),
+        None if reports => RunResult {
+            outcome: Outcome::Unreported,
+            exit_code: None,
+            reason: None,
+            message: String::new(),
+        },
         _ if finished => with(Outcome::Succeeded),
-        _ if run.overdue => (Outcome::Failed, status.exit_code, TIME_LIMIT_MESSAGE.into()),
+        _ if run.overdue => RunResult { exit_code: status.exit_code, ..RunResult::overdue() },
         _ if !wanted => with(Outcome::Killed),
         _ if may_have_run && status.exit_code.is_none() => with(Outcome::Unknown),
         _ => with(Outcome::Failed),
     };
     let again = wanted && instance.incarnation <= run.retries.saturating_add(1);
     match end {
-        (Outcome::Failed | Outcome::Unknown, _, message) if again => {
+        RunResult { outcome: Outcome::Failed | Outcome::Unknown, message, .. } if again => {
             run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
             run.failed = Some(failed_attempt(task, message));
             Vec::new()
         }
         end => finish(state, id, Some(task), end),
     }
-}
-
-fn as_reported(code: i32) -> RunResult {
-    let outcome = if code == 0 { Outcome::Succeeded } else { Outcome::Failed };
-    (outcome, Some(code), format!("status {code} was reported"))
 }
 
 /// Records a report from a run. A reported completion counts only once, and only if the job expects
@@ -191,7 +225,8 @@ pub(super) fn report(
     match report {
         RunReport::Progress(more) => past.processed = past.processed.saturating_add(more),
         RunReport::End(code) if past.outcome == Outcome::Unreported => {
-            (past.outcome, past.exit_code, past.message) = as_reported(code);
+            let RunResult { outcome, exit_code, message, .. } = RunResult::reported(code);
+            (past.outcome, past.exit_code, past.message) = (outcome, exit_code, message);
             past.ended = state.now;
             let past = past.clone();
             return Ok(count(state, name, past));
@@ -217,6 +252,7 @@ fn exit_message(task: &Task, status: &TaskStatus) -> String {
 /// Handles a run whose task has an unknown outcome: retries it if allowed, otherwise finishes it.
 pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     let now = state.now;
+    let message = if state.level >= level::EXIT_REASONS { NODE_LOST } else { NODE_LOST_LEGACY };
     let Some(instance) = state.instances.get_mut(id) else { return Vec::new() };
     let task = instance.task.take();
     let Owner::Job(run) = &mut instance.owner else { return Vec::new() };
@@ -226,10 +262,15 @@ pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     instance.incarnation = instance.incarnation.saturating_add(1);
     if instance.goal == Goal::Running && instance.incarnation <= run.retries.saturating_add(1) {
         instance.since = now;
-        run.failed = task.as_ref().map(|task| failed_attempt(task, NO_OUTCOME.into()));
+        run.failed = task.as_ref().map(|task| failed_attempt(task, message.into()));
         return Vec::new();
     }
-    finish(state, id, task.as_ref(), (Outcome::Unknown, None, NO_OUTCOME.into()))
+    finish(
+        state,
+        id,
+        task.as_ref(),
+        RunResult::new(Outcome::Unknown, ExitReason::NodeLost, message),
+    )
 }
 
 /// Stops runs. A run without a task finishes immediately.
@@ -244,10 +285,7 @@ pub(super) fn stop(state: &mut State, ids: &[InstanceId], overdue: bool) -> Vec<
         instance.goal = Goal::Decommissioned;
         Arc::make_mut(run).overdue = overdue;
         if instance.task.is_none() {
-            let ended = match overdue {
-                true => (Outcome::Failed, None, TIME_LIMIT_MESSAGE.into()),
-                false => (Outcome::Killed, None, String::new()),
-            };
+            let ended = if overdue { RunResult::overdue() } else { RunResult::stopped("") };
             events.extend(finish(state, id, None, ended));
         }
     }
@@ -259,7 +297,7 @@ fn finish(
     state: &mut State,
     id: &InstanceId,
     task: Option<&Task>,
-    (outcome, exit_code, message): RunResult,
+    RunResult { outcome, exit_code, reason, message }: RunResult,
 ) -> Vec<Event> {
     let mut events = Vec::new();
     let Some(instance) = state.instances.get(id).cloned() else { return events };
@@ -275,6 +313,7 @@ fn finish(
         processed: run.processed,
         exit_code,
         message,
+        reason: reason.filter(|_| state.level >= level::EXIT_REASONS),
         last: task
             .map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone()))
             .or_else(|| run.failed.clone().map(|one| (one.task_id, one.agent_id, one.host))),

@@ -4,8 +4,8 @@ use super::{backoff, instances, resize, runs};
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    AppId, BackoffStrategy, Goal, HealthCheck, HealthResult, Instance, InstanceId, State, Task,
-    TaskContainer, TaskExit, TaskFailure, TaskState, TaskStatus, Time,
+    AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance, InstanceId,
+    State, Task, TaskContainer, TaskExit, TaskFailure, TaskState, TaskStatus, Time,
 };
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
@@ -192,6 +192,8 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         at: now,
         restarts: task.restarts,
         last_words: status.last_words.clone(),
+        reason: if unhealthy { Some(ExitReason::HealthCheckFailed) } else { status.reason }
+            .filter(|_| state.level >= level::EXIT_REASONS),
     };
     let wanted = instance.goal == Goal::Running;
     let record = match state.apps.get_mut(&instance.app_id) {

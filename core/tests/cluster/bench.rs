@@ -379,6 +379,7 @@ impl Bench {
             size: Some(SizeReport { version: instance.assigned_version(), refused }),
             restarts: 0,
             last_words: String::new(),
+            reason: None,
         };
         self.must(Command::RecordStatus { statuses: vec![status] });
     }

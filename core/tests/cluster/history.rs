@@ -302,6 +302,7 @@ fn status(state: &State, n: usize, to: u8, healthy: Option<bool>, skip: u32) -> 
         containers: Vec::new(),
         restarts: 0,
         last_words: String::new(),
+        reason: None,
         size: task.and_then(|t| t.resizing()).map(|resize| SizeReport {
             version: resize.version,
             refused: (skip == 2).then(|| "in use".into()),

@@ -157,6 +157,7 @@ fn a_status_is_applied_once_and_never_goes_back() {
         size: None,
         restarts: 0,
         last_words: String::new(),
+        reason: None,
     };
     let mut report = |s: TaskStatus| {
         bench.clock += 10;

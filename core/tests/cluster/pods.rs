@@ -40,6 +40,7 @@ fn report_of(
         size: None,
         restarts,
         last_words: String::new(),
+        reason: None,
     };
     bench.must(Command::RecordStatus { statuses: vec![status] })
 }

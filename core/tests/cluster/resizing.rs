@@ -50,6 +50,7 @@ fn report_resizes(bench: &mut Bench, refused: Option<&str>) {
             containers: Vec::new(),
             restarts: 0,
             last_words: String::new(),
+            reason: None,
             size: Some(SizeReport {
                 version: instance.assigned_version(),
                 refused: refused.map(str::to_string),
@@ -216,6 +217,7 @@ fn a_later_resize_overrides_one_in_progress() {
         size: Some(late),
         restarts: 0,
         last_words: String::new(),
+        reason: None,
     };
     bench.must(Command::RecordStatus { statuses: vec![status] });
     assert_eq!(bench.state.deployments.len(), 1, "the report was for the earlier resize");

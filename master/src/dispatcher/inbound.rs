@@ -141,6 +141,7 @@ mod tests {
             size: None,
             restarts: 0,
             last_words: String::new(),
+            reason: None,
         }
     }
 

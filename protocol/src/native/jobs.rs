@@ -1,5 +1,6 @@
 //! Jobs and their runs.
 
+use bramble_core::model::ExitReason;
 use serde::{Deserialize, Serialize};
 
 /// One item of `GET /v1/bramble/jobs`.
@@ -72,6 +73,9 @@ pub struct RunView {
     pub tries: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// Absent if the cluster or the agent predates exit reasons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<ExitReason>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The task of the last attempt, whose logs hold the run's output. `host` is its node.

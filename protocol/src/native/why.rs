@@ -1,5 +1,6 @@
 //! Placement forecasts, and diagnostics for apps that are not in their desired state.
 
+use bramble_core::model::ExitReason;
 use serde::{Deserialize, Serialize};
 
 /// Where an app's instances would be placed, and why the rest cannot be. Response to `POST` and
@@ -119,6 +120,9 @@ pub struct TaskExitView {
     /// The terminal state, such as `TASK_FAILED`.
     pub state: String,
     pub message: String,
+    /// Absent if the cluster or the agent predates exit reasons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<ExitReason>,
     /// Exit code, or 128 + signal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,

@@ -1,7 +1,8 @@
 //! Reassembles pods from the containers left by a previous agent process.
 
-use super::{Pod, PodExits, PodPart, TaskContainers, is_success};
-use crate::reconciler::driver::{Container, ContainerExit, RecoveredTask};
+use super::{Pod, PodPart, TaskContainers};
+use crate::reconciler::driver::{Container, RecoveredTask};
+use crate::reconciler::exit::{ContainerExit, PodExits, is_success};
 use bramble_core::model::{Assignment, TaskId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Pods on a fake host: what happens when one container exits or fails, and after an agent restart.
 
-use crate::ledger::WENT_DOWN;
-use crate::reconciler::driver::ContainerExit;
+use crate::ledger::{NODE_SHUTDOWN, UNHEALTHY};
+use crate::reconciler::exit::ContainerExit;
 use crate::reconciler::fake::{Agent, FakeHost, exited};
+use crate::reconciler::key_of;
 use crate::reconciler::terminal_status::TerminalStatus;
-use crate::reconciler::{UNHEALTHY, key_of};
 use crate::samples::{check, image, pod};
 use TaskState::{Failed, Finished, Killed, Running, Staging, Starting};
 use bramble_core::converge::ObservedState;
@@ -355,7 +355,10 @@ async fn a_node_shutdown_stops_whole_pods() {
     let agent = running(&directory, &machine).await;
     agent.handle.stop_all().await.unwrap();
     let killed = agent.until_state("p", Killed).await;
-    assert_eq!(killed.message, WENT_DOWN);
-    assert_eq!(container_states(&killed), [("a", Killed, WENT_DOWN), ("b", Killed, WENT_DOWN)]);
+    assert_eq!(killed.message, NODE_SHUTDOWN);
+    assert_eq!(
+        container_states(&killed),
+        [("a", Killed, NODE_SHUTDOWN), ("b", Killed, NODE_SHUTDOWN)]
+    );
     agent.leave().await;
 }

@@ -1,9 +1,11 @@
 //! Watches a running pod: the checks of each container, and which containers have exited.
 
-use super::{PodExits, member, status};
+use super::member;
 use crate::checks::{CheckEvent, Checks, InitialCheckState};
-use crate::reconciler::TaskEvent;
 use crate::reconciler::driver::Driver;
+use crate::reconciler::event::TaskEvent;
+use crate::reconciler::exit::PodExits;
+use crate::reconciler::terminal_status::container_statuses;
 use bramble_core::model::{Assignment, ContainerStatus, ProbeReport, TaskState};
 use futures_util::future::select_all;
 use std::sync::Arc;
@@ -83,7 +85,7 @@ impl PodWatch {
 
     fn status_event(&self) -> TaskEvent {
         let ends = self.ends.borrow();
-        let ended = status::ended(&ends, &self.pod.spec.pod, None);
+        let ended = container_statuses(&ends, &self.pod.spec.pod, None);
         let containers = self.pod.spec.pod.iter().zip(&self.members).zip(ended);
         let containers = containers.map(|((task, member), ended)| {
             let runs = || ContainerStatus {

@@ -1,12 +1,12 @@
 //! Follows a job run: streams its output and reports its result.
 
+use crate::client::encode;
 use crate::client::{Client, with_retries};
-use crate::commands::encode;
 use crate::commands::workloads::logs;
 use crate::output::note;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result};
-use bramble_core::model::{EXITED_WITH, TIME_LIMIT_MESSAGE};
+use bramble_core::model::{ExitReason, TIME_LIMIT_MESSAGE};
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
@@ -94,19 +94,28 @@ fn pending_reason(run: &RunView) -> &str {
     }
 }
 
+// Clusters below `level::EXIT_REASONS` report no reason, so these two fall back to the message.
+fn exceeded_time_limit(run: &RunView) -> bool {
+    run.reason.map_or(run.message == TIME_LIMIT_MESSAGE, |r| r == ExitReason::TimeLimitExceeded)
+}
+
+fn exited_by_itself(run: &RunView) -> bool {
+    run.reason.map_or(run.message.starts_with("Command exited"), |r| r == ExitReason::Exited)
+}
+
 fn exit_code(run: &RunView) -> u8 {
     let own = run.exit_code.and_then(|code| u8::try_from(code).ok());
     match run.state.as_str() {
         "succeeded" | "unreported" => own.unwrap_or(0),
         "killed" => EXIT_KILLED,
-        _ if run.message == TIME_LIMIT_MESSAGE => {
-            note!("{TIME_LIMIT_MESSAGE}");
+        _ if exceeded_time_limit(run) => {
+            note!("the run exceeded its time limit (maxCompletionTime)");
             EXIT_KILLED
         }
         _ => match own.filter(|code| *code != 0) {
             Some(code) => {
                 // A plain nonzero exit needs no message besides the command's own output.
-                if !run.message.starts_with(EXITED_WITH) {
+                if !exited_by_itself(run) {
                     note!("{}", run.message);
                 }
                 code

@@ -1,6 +1,6 @@
 //! An app's history: task exits, the nodes on which it failed, and the configurations that worked.
 
-use crate::model::{AgentId, App, AppRecord, RollbackReason, TaskId, TaskState, Time};
+use crate::model::{AgentId, App, AppRecord, ExitReason, RollbackReason, TaskId, TaskState, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +32,9 @@ pub struct TaskExit {
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error.
     pub last_words: String,
+    /// `None` before [`crate::level::EXIT_REASONS`], or if the agent did not report one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<ExitReason>,
 }
 
 /// Failures of an app's current configuration on one agent.

@@ -221,9 +221,6 @@ impl TaskState {
     }
 }
 
-/// The prefix of the message of a task that exited by itself, as in Mesos.
-pub const EXITED_WITH: &str = "Command exited with status";
-
 /// An agent's status update for a task. The agent retains it until the master has committed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStatus {
@@ -252,6 +249,9 @@ pub struct TaskStatus {
     /// The last lines that the task wrote to standard error; set only when the task has failed.
     #[serde(default)]
     pub last_words: String,
+    /// Set only in a terminal status, and only by agents that support it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<crate::model::ExitReason>,
 }
 
 /// The status of one container of a pod.

@@ -1,6 +1,7 @@
 //! Instances and tasks: their assignments, status and history.
 
 pub(super) mod assignment;
+pub(super) mod exit_reason;
 pub(super) mod history;
 pub(super) mod instance;
 pub mod lease;

@@ -188,6 +188,7 @@ fn end_view(record: &AppRecord, end: &TaskExit, now: Time) -> TaskExitView {
         host: end.host.clone(),
         state: end.state.as_str().into(),
         message: end.message.clone(),
+        reason: end.reason,
         exit_code: end.exit_code,
         at: timestamp::format(end.at),
         seconds_ago: now.since_ms(end.at) / SECOND_MS,

@@ -90,6 +90,7 @@ async fn report(node: &Node, id: &InstanceId, healthy: Option<bool>, states: [Ta
         size: None,
         restarts: 0,
         last_words: String::new(),
+        reason: None,
         containers: [("web", states[0], healthy), ("side", states[1], None)].map(container).into(),
     };
     apply(node, Command::RecordStatus { statuses: vec![status] }).await;

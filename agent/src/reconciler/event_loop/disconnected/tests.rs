@@ -1,10 +1,11 @@
 //! Agent behavior while disconnected from the masters. To show that a task is not restarted, a test
 //! waits until another task has been restarted.
 
-use super::super::fake::{Agent, FakeHost, exited, within};
-use super::super::{ContainerExit, UNHEALTHY};
 use super::*;
 use crate::clock::uptime_ms;
+use crate::ledger::UNHEALTHY;
+use crate::reconciler::ContainerExit;
+use crate::reconciler::fake::{Agent, FakeHost, exited, within};
 use crate::reconciler::key_of;
 use crate::reconciler::terminal_status::LEASE_EXPIRED;
 use crate::samples::{assignment, check, image};
@@ -194,7 +195,7 @@ async fn an_app_can_be_stopped_on_disconnect() {
     assert_eq!(count(&machine, "stop(3000) a"), 0);
     agent.handle.set_connected(false).await;
     let killed = agent.until_state("a", TaskState::Killed).await;
-    assert_eq!(killed.message, crate::ledger::CUT_OFF);
+    assert_eq!(killed.message, crate::ledger::DISCONNECTED);
     assert_eq!(count(&machine, "stop(3000) a"), 1);
     wait_out_restart_delay(&agent, &machine, "b").await;
     assert_eq!(count(&machine, "create a"), 1);

@@ -1,10 +1,13 @@
 //! Startup recovery. Before handling any events, the reconciler adopts, reports or removes the
 //! tasks left by a previous agent process.
 
-use super::adopt::{Recovery, recovery};
-use super::task_runner::{Origin, StopRequest, running_update};
-use super::{Container, Driver, Event, Reconciler, TaskEvent, TerminalStatus};
+use super::Reconciler;
 use crate::checks::InitialCheckState;
+use crate::reconciler::adopt::{Recovery, recovery};
+use crate::reconciler::driver::{Container, Driver};
+use crate::reconciler::event::{Event, TaskEvent};
+use crate::reconciler::task_runner::{Origin, StopRequest, running_update};
+use crate::reconciler::terminal_status::TerminalStatus;
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{TaskId, TaskState};
 use std::collections::BTreeSet;

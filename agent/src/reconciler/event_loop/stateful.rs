@@ -3,7 +3,8 @@
 //! Such a task can run only on this node, so the agent can guarantee by itself that two tasks never
 //! use the same volume. A lease gives the same guarantee across nodes.
 
-use super::{Driver, Reconciler};
+use super::Reconciler;
+use crate::reconciler::driver::Driver;
 use bramble_core::model::{Assignment, TaskId};
 use std::sync::Arc;
 

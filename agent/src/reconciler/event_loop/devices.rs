@@ -1,9 +1,10 @@
 //! Stops tasks whose device was unplugged, so that the app can move if the device is plugged into
 //! another node.
 
-use super::task_runner::StopRequest;
-use super::{Driver, Reconciler};
+use super::Reconciler;
 use crate::ledger::StopReason;
+use crate::reconciler::driver::Driver;
+use crate::reconciler::task_runner::StopRequest;
 use bramble_core::converge::ObservedState;
 use bramble_core::model::TaskId;
 use std::collections::BTreeSet;

@@ -1,23 +1,11 @@
 //! Lists the agent's tasks from local state, without contacting a master.
 
-use super::{Driver, Reconciler};
+use super::Reconciler;
 use crate::clock;
-use bramble_core::model::{Assignment, ContainerStatus, TaskState};
-use std::sync::Arc;
+use crate::reconciler::driver::Driver;
+use crate::reconciler::event::LocalTask;
+use bramble_core::model::TaskState;
 use std::time::Duration;
-
-/// A task of this agent, from its ledger.
-#[derive(Clone, Debug)]
-pub struct LocalTask {
-    pub assignment: Arc<Assignment>,
-    pub state: TaskState,
-    pub healthy: Option<bool>,
-    pub ip: Option<String>,
-    /// `None` if the task has not started running during the current boot.
-    pub running_for: Option<Duration>,
-    /// The containers of a pod; empty for an app.
-    pub containers: Vec<ContainerStatus>,
-}
 
 impl<P: Driver> Reconciler<P> {
     /// Returns all assigned tasks, sorted by ID.

@@ -3,7 +3,9 @@
 //! A volume is removed only if the leader lists it and no local assignment uses it. The leader
 //! sends the full list in every session, so failed removals and volumes in use are retried.
 
-use super::{Driver, Event, Reconciler};
+use super::Reconciler;
+use crate::reconciler::driver::Driver;
+use crate::reconciler::event::Event;
 use bramble_core::model::VolumeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,8 +72,8 @@ impl<P: Driver> Reconciler<P> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fake::{Agent, within};
     use super::*;
+    use crate::reconciler::fake::{Agent, within};
     use crate::samples::assignment;
     use bramble_core::model::{Assignment, LocalVolume};
 

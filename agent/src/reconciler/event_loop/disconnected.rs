@@ -6,9 +6,10 @@
 //! report says that the task is starting. If a master did receive the terminal status, it unassigns
 //! the task, which stops it.
 
-use super::task_runner::{Origin, StopRequest};
-use super::{Driver, Reconciler};
+use super::Reconciler;
 use crate::ledger::StopReason;
+use crate::reconciler::driver::Driver;
+use crate::reconciler::task_runner::{Origin, StopRequest};
 use bramble_core::converge::ObservedState;
 use bramble_core::disconnected::{self, ExitedTask};
 use bramble_core::model::{Assignment, LaunchDelay, TaskId, TaskState};
@@ -103,7 +104,10 @@ impl<P: Driver> Reconciler<P> {
                 _ => {
                     let grace_ms =
                         self.task_table.assignments.get(&id).map_or(0, |a| a.spec.kill_grace_ms);
-                    self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::CutOff) });
+                    self.stop(
+                        &id,
+                        StopRequest { grace_ms, reason: Some(StopReason::Disconnected) },
+                    );
                 }
             }
         }
@@ -135,8 +139,8 @@ impl<P: Driver> Reconciler<P> {
         ExitedTask {
             should_run: task.run,
             acknowledged: !self.task_table.has_unacknowledged_exit(id),
-            stopped_by_shutdown: reason == Some(&StopReason::WentDown),
-            stopped_by_partition: reason == Some(&StopReason::CutOff),
+            stopped_by_shutdown: reason == Some(&StopReason::NodeShutdown),
+            stopped_by_partition: reason == Some(&StopReason::Disconnected),
             state: facts.map_or(TaskState::Failed, |facts| facts.state),
             restarts: facts.map_or(0, |facts| facts.restarts),
             not_before_ms: self.connectivity.delays.get(id).map_or(0, |delay| delay.until.0),

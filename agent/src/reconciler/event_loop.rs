@@ -1,0 +1,468 @@
+//! The reconciler's state and event loop. Each submodule adds the handling of one topic.
+
+mod devices;
+mod disconnected;
+mod local_tasks;
+mod released_volumes;
+mod stateful;
+mod takeover;
+
+pub use devices::UNPLUGGED;
+
+use super::assignment_diff::{AssignmentDiff, diff_assignments};
+use super::concurrency::ConcurrencyLimits;
+use super::driver::Driver;
+use super::event::{ApplyOutcome, Event, ReconcileError, TaskEvent};
+use super::handle::{ReconcilerHandle, TaskStates};
+use super::outbox::Outbox;
+use super::task_runner::{Origin, StopRequest, TaskControls, TaskRunner, running_update};
+use super::task_table::{Allocated, Report, StatusUpdate, TaskTable};
+use super::terminal_status::TerminalStatus;
+use crate::ledger::{Change, Contents, Ledger, StopReason};
+use bramble_core::converge::{Action, DesiredTask, ObservedState, converge};
+use bramble_core::model::{Assignment, ExitReason, SizeReport, TaskId, TaskState};
+use bramble_protocol::message::AssignmentSet;
+use disconnected::Connectivity;
+use released_volumes::ReleasedVolumes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// Capacity of the event queue. Senders wait when it is full.
+const EVENTS_MAX: usize = 1024;
+
+/// Reconciles the containers on this node with its assignments.
+pub struct Reconciler<P: Driver> {
+    driver: Arc<P>,
+    ledger: Ledger,
+    task_table: TaskTable,
+    task_states: Arc<TaskStates>,
+    outbox: Arc<Outbox>,
+    allocated: watch::Sender<Allocated>,
+    limits: Arc<ConcurrencyLimits>,
+    controls: BTreeMap<TaskId, TaskControls>,
+    runners: JoinSet<()>,
+    sweeping: Option<tokio::task::AbortHandle>,
+    released_volumes: ReleasedVolumes,
+    events: mpsc::Receiver<Event>,
+    sender: mpsc::Sender<Event>,
+    /// Set by `bramble down`, after which no task is started.
+    shutting_down: bool,
+    all_ended: Vec<oneshot::Sender<()>>,
+    /// Tasks whose terminal status is not yet persisted, or whose files are not yet removed.
+    terminating: BTreeSet<TaskId>,
+    /// Containers without an assignment that are being stopped.
+    discarding: BTreeSet<TaskId>,
+    connectivity: Connectivity,
+}
+
+impl<P: Driver> Reconciler<P> {
+    /// Recovers from a previous agent process: adopts running tasks, and reports and cleans up
+    /// exited tasks.
+    pub async fn recover(
+        performer: Arc<P>,
+        ledger: Ledger,
+        contents: Contents,
+        boot_id: String,
+    ) -> (Self, ReconcilerHandle) {
+        let book = TaskTable::new(&contents, boot_id);
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let (held, held_watch) = watch::channel(book.allocated());
+        let (given_up, removed) = ReleasedVolumes::new();
+        let mut reconciler = Self {
+            driver: performer,
+            ledger,
+            task_table: book,
+            task_states: Arc::default(),
+            outbox: Arc::new(Outbox::new(contents.statuses)),
+            allocated: held,
+            limits: Arc::new(ConcurrencyLimits::new()),
+            controls: BTreeMap::new(),
+            runners: JoinSet::new(),
+            sweeping: None,
+            released_volumes: given_up,
+            events,
+            sender: sender.clone(),
+            shutting_down: false,
+            all_ended: Vec::new(),
+            terminating: BTreeSet::new(),
+            discarding: BTreeSet::new(),
+            connectivity: Connectivity::new(),
+        };
+        reconciler.take_over().await;
+        let handle = ReconcilerHandle {
+            events: sender,
+            outbox: Arc::clone(&reconciler.outbox),
+            held: held_watch,
+            roster: Arc::clone(&reconciler.task_states),
+            removed,
+        };
+        (reconciler, handle)
+    }
+
+    /// Prevents any task from starting, for `bramble down` when no agent is running.
+    pub fn disable_starts(&mut self) {
+        self.shutting_down = true;
+    }
+
+    /// Reconciles until `leave` is cancelled. Containers keep running without the agent.
+    pub async fn run(mut self, leave: CancellationToken) {
+        self.converge();
+        loop {
+            let pause = self.next_disconnected_check();
+            let alone = async {
+                match pause {
+                    Some(pause) => tokio::time::sleep(pause).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = leave.cancelled() => break,
+                () = alone => self.reconcile_disconnected(),
+                Some(event) = self.events.recv() => self.handle(event).await,
+                Some(ended) = self.runners.join_next() => {
+                    if let Err(error) = ended {
+                        tracing::error!(%error, "task runner exited unexpectedly");
+                    }
+                }
+            }
+        }
+    }
+
+    async fn handle(&mut self, event: Event) {
+        match event {
+            Event::Assignments { set, reply } => {
+                let result = self.apply_assignments(set).await;
+                // The session may have closed in the meantime; the assignments remain valid.
+                let _ = reply.send(result);
+            }
+            Event::Acknowledged(keys) => {
+                self.outbox.remove(&keys);
+                let gone = self.task_table.acknowledge(keys);
+                self.persist(gone.into_iter().map(Change::RemoveStatus).collect());
+            }
+            Event::LeaderConnected(led) => self.set_connected(led),
+            Event::Lease(until_ms) => self.renew(until_ms),
+            Event::Task(id, news) => self.handle_task_event(&id, news),
+            // The caller may have stopped waiting.
+            Event::ListTasks(reply) => drop(reply.send(self.local_tasks())),
+            Event::VolumesReleased(ids) => self.release_volumes(ids),
+            Event::VolumesRemoved(gone) => self.volumes_removed(gone),
+            Event::Devices(here) => self.stop_tasks_with_missing_devices(&here),
+            Event::StopAll { done } => {
+                self.shutting_down = true;
+                self.all_ended.push(done);
+                self.stop_everything();
+            }
+        }
+    }
+
+    async fn apply_assignments(
+        &mut self,
+        mut set: AssignmentSet,
+    ) -> Result<ApplyOutcome, ReconcileError> {
+        let sealed = self.driver.seal(&mut set, &self.task_table.assignments);
+        sealed.map_err(ReconcileError::Seal)?;
+        self.settle_leases(&mut set.put);
+        let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
+        let (put, mut remove) =
+            match diff_assignments(self.task_table.generation, &self.task_table.assignments, set) {
+                AssignmentDiff::Stale => return Ok(ApplyOutcome::Stale),
+                AssignmentDiff::Gap => return Ok(ApplyOutcome::Gap),
+                AssignmentDiff::Change { put, remove } => (put, remove),
+            };
+        if self.shutting_down {
+            remove.retain(|id| !self.keeps_for_boot(id, &put));
+            remove.extend(self.superseded_by(&put));
+        }
+        let changes = self.task_table.changes_of(generation, &put, &remove);
+        self.ledger.write(changes).await.map_err(ReconcileError::Ledger)?;
+        for assignment in &put {
+            self.resize(assignment);
+        }
+        self.task_table.apply(generation, put, &remove);
+        for (id, sequence) in reported {
+            // The leader has reports from this task, but this node has no record of it. Restarting
+            // it under the same ID would silently repeat a job run, so report it as killed and let
+            // the leader decide.
+            if !self.task_table.continue_after(&id, sequence)
+                && self.task_states.state_of(&id).is_none()
+            {
+                let (durable, _) = oneshot::channel();
+                self.report_terminal(
+                    &id,
+                    TerminalStatus::killed(
+                        ExitReason::NodeLost,
+                        "the node has no record of this task",
+                    ),
+                    durable,
+                );
+            }
+        }
+        self.publish_held();
+        self.converge();
+        self.remove_volumes();
+        Ok(ApplyOutcome::Applied)
+    }
+
+    fn handle_task_event(&mut self, id: &TaskId, news: TaskEvent) {
+        let plain = StatusUpdate::default();
+        match news {
+            TaskEvent::Progress(message) => {
+                self.report(id, TaskState::Staging, StatusUpdate { message, ..plain }, || {});
+            }
+            TaskEvent::Starting => self.report(id, TaskState::Starting, plain, || {}),
+            TaskEvent::Running { ip, version } => {
+                let size = Some(SizeReport { version, refused: None });
+                self.report(id, TaskState::Running, running_update(ip, size), || {});
+                if self.task_states.state_of(id) == Some(ObservedState::Starting) {
+                    self.task_states.set(id, ObservedState::Running);
+                }
+            }
+            TaskEvent::Resized(size) => {
+                let news = StatusUpdate { size: Some(size), ..plain };
+                self.report(id, TaskState::Running, news, || {});
+            }
+            TaskEvent::Probed { healthy, probes } => {
+                let news = StatusUpdate { healthy, probes: Some(probes), ..plain };
+                self.report(id, TaskState::Running, news, || {});
+            }
+            TaskEvent::Containers { containers, healthy, probes } => {
+                let ended = containers.iter().filter(|c| c.state.is_terminal());
+                self.task_states.end_containers(id, ended.map(|container| container.name.as_str()));
+                if self.task_table.pod_status_changed(id, &containers, healthy) {
+                    let news = StatusUpdate { containers, healthy, probes: Some(probes), ..plain };
+                    self.report(id, TaskState::Running, news, || {});
+                }
+            }
+            TaskEvent::Unhealthy { container } => self.stop_unhealthy(id, container),
+            TaskEvent::Exited { terminal, durable } => {
+                self.terminating.insert(id.clone());
+                self.report_terminal(id, terminal, durable);
+                self.converge();
+                self.sweep();
+            }
+            TaskEvent::Cleaned => {
+                self.terminating.remove(id);
+                if self.discarding.remove(id) {
+                    self.converge();
+                }
+                self.notify_if_all_stopped();
+            }
+        }
+    }
+
+    fn stop_unhealthy(&mut self, id: &TaskId, container: Option<String>) {
+        let Some(assignment) = self.task_table.assignments.get(id) else { return };
+        let grace_ms = assignment.spec.kill_grace_ms;
+        let reason = Some(StopReason::unhealthy(container.as_deref()));
+        self.stop(id, StopRequest { grace_ms, reason });
+    }
+
+    /// Reports a task's terminal status. `durable` is notified once the report is on disk.
+    fn report_terminal(
+        &mut self,
+        id: &TaskId,
+        terminal: TerminalStatus,
+        durable: oneshot::Sender<()>,
+    ) {
+        let TerminalStatus { state, reason, message, exit_code, containers, last_output } =
+            terminal;
+        let (reason, rest) = (Some(reason), StatusUpdate::default());
+        let news = StatusUpdate { reason, message, exit_code, containers, last_output, ..rest };
+        // The receiver is dropped only when the agent exits.
+        self.report(id, state, news, move || {
+            let _ = durable.send(());
+        });
+        self.update_backoff(id);
+        self.controls.remove(id);
+        self.task_states.set(id, ObservedState::Exited);
+    }
+
+    /// Assigns a report its sequence number, writes it to the ledger, queues it in the outbox, then
+    /// calls `durable`.
+    fn report(
+        &mut self,
+        id: &TaskId,
+        state: TaskState,
+        news: StatusUpdate,
+        durable: impl FnOnce() + Send + 'static,
+    ) {
+        let Some(report) = self.task_table.report(id, state, news) else { return };
+        self.write(report, durable);
+    }
+
+    /// Writes a report to the ledger, then queues it in the outbox.
+    fn write(&mut self, report: Report, durable: impl FnOnce() + Send + 'static) {
+        let id = report.status.task_id.clone();
+        tracing::info!(
+            task_id = %id,
+            state = report.status.state.as_str(),
+            message = report.status.message,
+            healthy = report.status.healthy,
+            "task status changed"
+        );
+        let outbox = Arc::clone(&self.outbox);
+        let kept = self.ledger.write_with_retry(report.changes, move || {
+            outbox.put(&report.superseded, report.status);
+            durable();
+        });
+        if let Err(error) = kept {
+            tracing::error!(task_id = %id, error = &error as &dyn std::error::Error, "failed to persist status report");
+        }
+    }
+
+    fn persist(&self, changes: Vec<Change>) {
+        if !changes.is_empty() {
+            self.persist_then(changes, || {});
+        }
+    }
+
+    fn persist_then(&self, changes: Vec<Change>, durable: impl FnOnce() + Send + 'static) {
+        if let Err(error) = self.ledger.write_with_retry(changes, durable) {
+            tracing::error!(error = &error as &dyn std::error::Error, "ledger is closed");
+        }
+    }
+
+    fn converge(&mut self) {
+        let wanted = self
+            .task_table
+            .assignments
+            .iter()
+            .map(|(id, a)| {
+                let wanted = DesiredTask { run: a.run, kill_grace_ms: a.spec.kill_grace_ms };
+                (id.clone(), wanted)
+            })
+            .collect();
+        for action in converge(&wanted, &self.task_states.snapshot()) {
+            self.perform(action);
+        }
+    }
+
+    fn perform(&mut self, action: Action) {
+        match action {
+            Action::Start(_) if self.shutting_down => {}
+            Action::Start(id) => {
+                // If another task holds the volume, its exit triggers the next pass.
+                let ready =
+                    self.task_table.assignments.get(&id).filter(|a| !self.volume_is_busy(a));
+                if let Some(assignment) = ready.cloned() {
+                    self.spawn_runner(assignment, Origin::Fresh, ObservedState::Starting);
+                }
+            }
+            Action::Stop { task_id, grace_ms } => {
+                self.stop(&task_id, StopRequest { grace_ms, reason: None });
+            }
+            Action::ReportNeverStarted(id) => {
+                // The task left no files to remove, so nothing needs to wait for the report to be
+                // persisted.
+                let (durable, _) = oneshot::channel();
+                self.report_terminal(&id, TerminalStatus::never_ran(None), durable);
+            }
+            Action::Forget(id) => self.forget(&id),
+        }
+    }
+
+    fn spawn_runner(
+        &mut self,
+        assignment: Arc<Assignment>,
+        origin: Origin<P::Container>,
+        seen: ObservedState,
+    ) {
+        let id = assignment.task_id.clone();
+        let ran = self.task_table.records.get(&id).is_some_and(|facts| facts.ran);
+        let fresh = matches!(origin, Origin::Fresh);
+        let assignment =
+            if ran && fresh { disconnected::without_downloads(assignment) } else { assignment };
+        let (orders, heard) = watch::channel(None);
+        let (assign, assigned) = watch::channel(Arc::clone(&assignment));
+        let life = TaskRunner {
+            driver: Arc::clone(&self.driver),
+            assignment,
+            orders: heard,
+            assigned,
+            events: self.sender.clone(),
+            gates: Arc::clone(&self.limits),
+            lease: self.connectivity.lease.subscribe(),
+        };
+        self.controls.insert(id.clone(), TaskControls { orders, assigned: assign });
+        self.task_states.set(&id, seen);
+        self.task_states.set_containers(&life.assignment);
+        self.runners.spawn(life.run_to_completion(origin));
+    }
+
+    /// Sends a persisted assignment to its task's runner, if the app version has changed.
+    fn resize(&self, assignment: &Arc<Assignment>) {
+        let Some(controls) = self.controls.get(&assignment.task_id) else { return };
+        controls.assigned.send_if_modified(|held| {
+            let changed = held.app_version != assignment.app_version;
+            if changed {
+                *held = Arc::clone(assignment);
+            }
+            changed
+        });
+    }
+
+    fn stop(&mut self, id: &TaskId, order: StopRequest) {
+        let Some(controls) = self.controls.get(id) else { return };
+        controls.orders.send_replace(Some(order.clone()));
+        self.task_states.set(id, ObservedState::Stopping);
+        if let Some(reason) = order.reason {
+            let changes = self.task_table.record_stop_reason(id, &reason);
+            self.persist(changes);
+        }
+    }
+
+    fn stop_everything(&mut self) {
+        for (id, seen) in self.task_states.snapshot() {
+            if matches!(seen, ObservedState::Starting | ObservedState::Running) {
+                let assignment = self.task_table.assignments.get(&id);
+                let grace_ms = assignment.map_or(0, |a| a.spec.kill_grace_ms);
+                self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::NodeShutdown) });
+            }
+        }
+        self.notify_if_all_stopped();
+    }
+
+    fn notify_if_all_stopped(&mut self) {
+        let over = self.task_states.snapshot().values().all(|seen| *seen == ObservedState::Exited);
+        if self.shutting_down && over && self.terminating.is_empty() {
+            for done in self.all_ended.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = done.send(());
+            }
+        }
+    }
+
+    fn forget(&mut self, id: &TaskId) {
+        self.task_states.remove(id);
+        self.connectivity.forget(id);
+        let (keys, changes) = self.task_table.forget(id);
+        let outbox = Arc::clone(&self.outbox);
+        // Go through the ledger, so that any report still being written reaches the outbox before
+        // this removal.
+        self.persist_then(changes, move || outbox.remove(&keys));
+    }
+
+    fn publish_held(&self) {
+        let held = self.task_table.allocated();
+        self.allocated.send_if_modified(|old| {
+            let modified = *old != held;
+            *old = held;
+            modified
+        });
+    }
+
+    /// Garbage-collects old sandboxes, unless a collection is already running.
+    fn sweep(&mut self) {
+        if self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished()) {
+            return;
+        }
+        let mut keep = self.task_table.assigned_ids();
+        keep.extend(self.task_states.active_ids());
+        let performer = Arc::clone(&self.driver);
+        self.sweeping = Some(self.runners.spawn(async move { performer.sweep(keep).await }));
+    }
+}
