@@ -204,7 +204,7 @@ impl Agent {
             run_dir: config.run_dir.clone(),
         };
         let network = Arc::new(Network::open(network).map_err(AgentError::Network)?);
-        let machine = Arc::new(ContainerDriver {
+        let driver = Arc::new(ContainerDriver {
             gateway: gateway.clone(),
             runtime: runtime.clone(),
             network: Arc::clone(&network),
@@ -220,12 +220,12 @@ impl Agent {
             allow_privileged: config.allow_privileged,
         });
         let (reconciler, reconciling) =
-            Reconciler::recover(machine, ledger, contents, boot_id).await;
+            Reconciler::recover(driver, ledger, contents, boot_id).await;
         // Adopted containers send their DNS queries to the bridge address.
         if let Some(subnet) = network.subnet().await {
             gateway.serve_bridge(subnet.gateway(), subnet.prefix());
         }
-        let roster = Arc::clone(&reconciling.roster);
+        let task_states = Arc::clone(&reconciling.roster);
         let peers = PeerServer::new(Arc::clone(&images), record.name.clone());
         let meter = UsageMeter {
             runtime: runtime.clone(),
@@ -243,7 +243,7 @@ impl Agent {
             images,
             sandboxes,
             volumes,
-            roster,
+            roster: task_states,
             system: InitClient::new(&config.data_dir),
             endpoint: OnceLock::new(),
         });
@@ -277,9 +277,9 @@ impl Agent {
         }
     }
 
-    /// Runs the agent until `leave` is cancelled, whether or not there is a leader. Missing images
+    /// Runs the agent until `shutdown` is cancelled, whether or not there is a leader. Missing images
     /// are requested from other nodes over `links`.
-    pub async fn serve(self, endpoint: Arc<Endpoint>, links: Arc<Links>, leave: CancellationToken) {
+    pub async fn serve(self, endpoint: Arc<Endpoint>, links: Arc<Links>, shutdown: CancellationToken) {
         let Agent {
             record: agent,
             reconciling,
@@ -338,8 +338,8 @@ impl Agent {
         };
         // The session runs in its own async task, so that neither it nor the reconciler delays the
         // other's shutdown.
-        let session = tokio::spawn(session::maintain(endpoint, speaker, leave.clone()));
-        self.reconciler.run(leave).await;
+        let session = tokio::spawn(session::maintain(endpoint, speaker, shutdown.clone()));
+        self.reconciler.run(shutdown).await;
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
         }
@@ -362,33 +362,33 @@ impl Agent {
         agent.reconciler.disable_starts();
         let handle = agent.handle();
         let runtime = agent.streams.runtime.clone();
-        let living = handle.running();
-        let leave = CancellationToken::new();
-        let running = tokio::spawn(agent.reconciler.run(leave.clone()));
+        let running_count = handle.running();
+        let shutdown = CancellationToken::new();
+        let running = tokio::spawn(agent.reconciler.run(shutdown.clone()));
         let stopped = handle.stop_all().await;
-        leave.cancel();
+        shutdown.cancel();
         if let Err(error) = running.await {
             tracing::error!(%error, "reconciler exited unexpectedly");
         }
         handle.stop_gateway().await;
         runtime.remove_parent();
-        stopped.map(|()| living)
+        stopped.map(|()| running_count)
     }
 }
 
 /// Garbage-collects unreferenced layers. Runs when the set of images changes, and also
 /// periodically, because a layer is only released when its last container exits.
 async fn garbage_collect_images(images: Arc<Images>, runtime: Runtime) {
-    let mut held = images.exchange().held();
+    let mut local_images = images.exchange().held();
     loop {
-        held.mark_unchanged();
+        local_images.mark_unchanged();
         let (images, runtime) = (images.clone(), runtime.clone());
         let sweep = move || images.sweep(runtime.layers_in_use());
         if let Err(error) = tokio::task::spawn_blocking(sweep).await {
             tracing::error!(%error, "image garbage collection failed");
         }
         tokio::select! {
-            changed = held.changed() => if changed.is_err() { return },
+            changed = local_images.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(IMAGE_GC_INTERVAL) => {}
         }
     }
@@ -400,8 +400,8 @@ async fn follow_devices(
     reconciling: ReconcilerHandle,
 ) {
     loop {
-        let here = hardware.borrow_and_update().clone();
-        let keys = here.devices.iter().map(|device| device.offered.key.clone()).collect();
+        let current = hardware.borrow_and_update().clone();
+        let keys = current.devices.iter().map(|device| device.offered.key.clone()).collect();
         reconciling.devices(keys).await;
         if hardware.changed().await.is_err() {
             return;
@@ -437,8 +437,8 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::Privileged, config.allow_privileged),
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
-    let forbids = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
-    Withheld { ports: config.own_ports.clone(), forbids }
+    let forbidden = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
+    Withheld { ports: config.own_ports.clone(), forbids: forbidden }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.
@@ -468,15 +468,15 @@ mod tests {
     #[test]
     fn a_run_directory_with_tasks_stays_with_its_node() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (one, other) = (NodeId::new("one"), NodeId::new("other"));
-        claim(dir.path(), &one).expect("nobody's");
+        let (first, other) = (NodeId::new("one"), NodeId::new("other"));
+        claim(dir.path(), &first).expect("nobody's");
         std::fs::create_dir_all(dir.path().join("tasks/web.1")).expect("a task");
-        claim(dir.path(), &one).expect("its own");
-        let refused = claim(dir.path(), &other).expect_err("another's").to_string();
-        assert!(refused.contains("(one)"), "{refused}");
+        claim(dir.path(), &first).expect("its own");
+        let error = claim(dir.path(), &other).expect_err("another's").to_string();
+        assert!(error.contains("(one)"), "{error}");
         std::fs::remove_dir_all(dir.path().join("tasks")).expect("no task any more");
         claim(dir.path(), &other).expect("an empty one may change hands");
         std::fs::create_dir_all(dir.path().join("tasks/web.2")).expect("a task");
-        assert!(claim(dir.path(), &one).is_err());
+        assert!(claim(dir.path(), &first).is_err());
     }
 }

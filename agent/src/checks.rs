@@ -67,7 +67,7 @@ pub trait CommandRunner: Send + Sync + 'static {
 impl Checks {
     /// Starts probing every check of a running task.
     pub fn start<P: CommandRunner>(
-        performer: Arc<P>,
+        driver: Arc<P>,
         assignment: Arc<Assignment>,
         ip: Option<String>,
         resumed: InitialCheckState,
@@ -76,7 +76,7 @@ impl Checks {
         let (found, results) = mpsc::channel(RESULTS_MAX);
         let mut checks = Self::resume(&assignment.spec, resumed, results);
         let ready: Vec<bool> = checks.reported.readiness.iter().map(|r| r.ready).collect();
-        let prober = Prober { driver: performer, assignment, ip, permits: gate, results: found };
+        let prober = Prober { driver, assignment, ip, permits: gate, results: found };
         prober.spawn_all(&ready, &mut checks.probing);
         checks
     }
@@ -87,23 +87,23 @@ impl Checks {
         results: mpsc::Receiver<ProbeResult>,
     ) -> Self {
         let definitions = spec.health_checks.clone();
-        let told = match resumed.probes {
-            Some(told)
-                if told.health.len() == definitions.len()
-                    && told.readiness.len() == spec.readiness.len() =>
+        let reported = match resumed.probes {
+            Some(reported)
+                if reported.health.len() == definitions.len()
+                    && reported.readiness.len() == spec.readiness.len() =>
             {
-                told
+                reported
             }
             _ => initial_report(spec, resumed.healthy),
         };
         let resumed_health =
             |h: &HealthReport| CheckHealth::resumed(h.alive, h.consecutive_failures);
-        let healths = told.health.iter().map(resumed_health).collect();
+        let healths = reported.health.iter().map(resumed_health).collect();
         let running_since_ms = resumed.running_since_ms;
         Self {
             definitions,
             healths,
-            reported: told,
+            reported: reported,
             running_since_ms,
             results,
             probing: JoinSet::new(),
@@ -136,25 +136,25 @@ impl Checks {
     }
 
     fn count(&mut self, found: ProbeResult, running_ms: u64) -> Option<CheckEvent> {
-        let turned = match found {
+        let changed = match found {
             ProbeResult::Health(index, outcome) => {
                 match self.count_health(index, outcome, running_ms) {
                     None => return Some(CheckEvent::Kill),
-                    Some(turned) => turned,
+                    Some(changed) => changed,
                 }
             }
             ProbeResult::Readiness(index, result) => {
-                let told = &mut self.reported.readiness[index];
-                let turned = readiness_changed(told, &result);
-                if turned {
-                    *told = result;
+                let reported = &mut self.reported.readiness[index];
+                let changed = readiness_changed(reported, &result);
+                if changed {
+                    *reported = result;
                 }
-                turned
+                changed
             }
             ProbeResult::Check(result) => self.reported.check.replace(result) != Some(result),
         };
         let healthy = overall(&self.healths);
-        turned.then(|| CheckEvent::Changed { healthy, probes: self.reported.clone() })
+        changed.then(|| CheckEvent::Changed { healthy, probes: self.reported.clone() })
     }
 
     /// Returns whether the health check's state changed, or `None` if the task must be killed.
@@ -189,9 +189,9 @@ fn initial_report(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
 }
 
 /// Ignores a change to the body only, because the body may contain a timestamp.
-fn readiness_changed(told: &ReadinessResult, found: &ReadinessResult) -> bool {
+fn readiness_changed(reported: &ReadinessResult, found: &ReadinessResult) -> bool {
     let status = |result: &ReadinessResult| result.last_response.as_ref().map(|r| r.status);
-    told.ready != found.ready || status(told) != status(found)
+    reported.ready != found.ready || status(reported) != status(found)
 }
 
 #[cfg(test)]

@@ -149,12 +149,12 @@ impl CommandRunner for ContainerDriver {
         let _ = stdin.shutdown().await;
         drop(stdin);
         let (mut nowhere, mut neither) = (tokio::io::sink(), tokio::io::sink());
-        let (ended, _, _) = tokio::join!(
+        let (exit, _, _) = tokio::join!(
             session.wait(),
             tokio::io::copy(&mut stdout, &mut nowhere),
             tokio::io::copy(&mut stderr, &mut neither),
         );
-        ended.map_err(|error| runtime_failure(&error).message)
+        exit.map_err(|error| runtime_failure(&error).message)
     }
 }
 
@@ -166,9 +166,9 @@ impl Driver for ContainerDriver {
     fn seal(
         &self,
         set: &mut AssignmentSet,
-        held: &BTreeMap<TaskId, Arc<Assignment>>,
+        current: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError> {
-        self.secret_store.seal_assignments(set, held)
+        self.secret_store.seal_assignments(set, current)
     }
 
     async fn fetch(
@@ -192,14 +192,14 @@ impl Driver for ContainerDriver {
             return pod::create(self, assignment, images).await.map(TaskContainers::Pod);
         }
         let image = images.into_iter().next().flatten();
-        let made = self.create_one(assignment, image, PodContext::default()).await?;
+        let container = self.create_one(assignment, image, PodContext::default()).await?;
         let ip = match bridge_ports(assignment) {
             None => None,
-            Some(ports) => match self.connect(assignment, &made.handle, ports).await {
+            Some(ports) => match self.connect(assignment, &container.handle, ports).await {
                 Ok(ip) => Some(ip),
-                Err(refusal) => {
+                Err(failure) => {
                     self.clean(&assignment.task_id).await;
-                    return Err(refusal);
+                    return Err(failure);
                 }
             },
         };
@@ -207,7 +207,7 @@ impl Driver for ContainerDriver {
         if ip.is_some() {
             self.configure_dns(assignment).await;
         }
-        Ok(TaskContainers::One(self.with_address(made, ip, gateway)))
+        Ok(TaskContainers::One(self.with_address(container, ip, gateway)))
     }
 
     async fn release(&self, task_id: &TaskId) {
@@ -294,8 +294,8 @@ impl ContainerDriver {
         if files.is_empty() {
             return Ok(());
         }
-        let made = self.sandboxes.create(&assignment.task_id);
-        let (sandbox, _) = made.map_err(|error| TerminalStatus::failed(chain(&error)))?;
+        let created = self.sandboxes.create(&assignment.task_id);
+        let (sandbox, _) = created.map_err(|error| TerminalStatus::failed(chain(&error)))?;
         let fetched = self.fetcher.fetch(files, &sandbox, progress).await;
         fetched.map_err(|error| TerminalStatus::failed(chain(&error)))
     }
@@ -337,12 +337,12 @@ impl ContainerDriver {
 
     /// Claims a task's devices and resolves them to their current device nodes.
     fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TerminalStatus> {
-        let wanted = &assignment.spec.devices;
-        let claimed = self.claims.claim(&assignment.task_id, wanted);
+        let requested = &assignment.spec.devices;
+        let claimed = self.claims.claim(&assignment.task_id, requested);
         claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
         let hardware = self.hardware.borrow().clone();
-        let found = wanted.iter().map(|device| match hardware.device(&device.held.key) {
-            Some(here) => Ok(LaunchDevice { nodes: here.nodes.clone(), path: device.path.clone() }),
+        let found = requested.iter().map(|device| match hardware.device(&device.held.key) {
+            Some(local) => Ok(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() }),
             None => Err(TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id))),
         });
         found.collect()
@@ -363,7 +363,7 @@ impl ContainerDriver {
             Ok(launch) => {
                 self.runtime.create(launch).await.map_err(|error| runtime_failure(&error))
             }
-            Err(refusal) => Err(refusal),
+            Err(failure) => Err(failure),
         };
         match created {
             Ok(handle) => {
@@ -372,10 +372,10 @@ impl ContainerDriver {
                 }
                 Ok(self.wrap_container(task_id, handle, assignment.spec.host_ports.clone()))
             }
-            Err(refusal) => {
+            Err(failure) => {
                 self.remove_work(task_id);
                 self.claims.release(task_id);
-                Err(refusal)
+                Err(failure)
             }
         }
     }
@@ -396,25 +396,25 @@ impl ContainerDriver {
     /// Writes a container's IP address to its hosts file, if the container has its own address.
     fn with_address(
         &self,
-        made: ManagedContainer,
+        container: ManagedContainer,
         ip: Option<Ipv4Addr>,
         gateway: Option<Ipv4Addr>,
     ) -> ManagedContainer {
-        let task_id = &made.task_id;
+        let task_id = &container.task_id;
         if let Some(Err(error)) = ip.map(|ip| self.update_hosts_file(task_id, ip, gateway)) {
             // The container's own name then resolves to loopback, which most programs never notice.
             let error: &dyn Error = &error;
             tracing::warn!(%task_id, error, "failed to add the container's address to its hosts file");
         }
-        ManagedContainer { ip, ..made }
+        ManagedContainer { ip, ..container }
     }
 
     /// Points a bridge container at this node's DNS server, unless its app sets its own DNS
     /// servers.
     async fn configure_dns(&self, container: &Assignment) {
         let parameters = container.spec.image.iter().flat_map(|image| &image.parameters);
-        let mut given = parameters.map(|(name, _)| name.trim_start_matches('-'));
-        if given.any(|name| name == "dns") {
+        let mut names = parameters.map(|(name, _)| name.trim_start_matches('-'));
+        if names.any(|name| name == "dns") {
             return;
         }
         let Some(bridge) = self.network.subnet().await else { return };
@@ -448,15 +448,15 @@ impl ContainerDriver {
         let path = self.runtime.hosts_file(task_id.as_str())?;
         let failed = |source| RuntimeError::File { path: path.clone(), source };
         let hosts = std::fs::read_to_string(&path).map_err(failed)?;
-        let mut named = hosts.replace("127.0.1.1\t", &format!("{ip}\t"));
+        let mut updated = hosts.replace("127.0.1.1\t", &format!("{ip}\t"));
         if let Some(gateway) = gateway {
-            named = named.replace(&format!("{HOST_GATEWAY}\t"), &format!("{gateway}\t"));
+            updated = updated.replace(&format!("{HOST_GATEWAY}\t"), &format!("{gateway}\t"));
         }
-        if named == hosts {
+        if updated == hosts {
             return Ok(());
         }
         // Overwrite the file in place, because the bind mount refers to its inode.
-        std::fs::write(&path, named).map_err(failed)
+        std::fs::write(&path, updated).map_err(failed)
     }
 
     fn remove_work(&self, task_id: &TaskId) {
@@ -470,13 +470,13 @@ impl ContainerDriver {
 /// Returns the last lines of a sandbox's `stderr`.
 fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_LINES))?;
-    let (mut words, mut read) = (Vec::new(), reader.read()?);
+    let (mut output, mut read) = (Vec::new(), reader.read()?);
     while !read.is_empty() {
-        words.extend_from_slice(&read);
-        words.drain(..words.len().saturating_sub(LAST_BYTES_MAX));
+        output.extend_from_slice(&read);
+        output.drain(..output.len().saturating_sub(LAST_BYTES_MAX));
         read = reader.read()?;
     }
-    Ok(String::from_utf8_lossy(&words).trim().to_string())
+    Ok(String::from_utf8_lossy(&output).trim().to_string())
 }
 
 /// Returns the published ports of a bridge task, or `None` for host networking.
@@ -496,14 +496,14 @@ fn short_name(assignment: &Assignment) -> String {
 
 fn launch_image(image: ImageOnDisk) -> LaunchImage {
     let ImageOnDisk { layers, config, owners, .. } = image;
-    let given = |text: String| (!text.is_empty()).then_some(text);
+    let non_empty = |text: String| (!text.is_empty()).then_some(text);
     LaunchImage {
         layers,
         entrypoint: config.entrypoint,
         cmd: config.cmd,
         env: config.env,
-        user: given(config.user),
-        working_dir: given(config.working_dir),
+        user: non_empty(config.user),
+        working_dir: non_empty(config.working_dir),
         stop_signal: config.stop_signal,
         volumes: config.volumes.into_keys().collect(),
         owners,
@@ -569,20 +569,20 @@ mod tests {
 
     #[test]
     fn bridge_containers_have_short_names() {
-        let named = |id: &str| {
+        let name_of = |id: &str| {
             let task = crate::samples::assignment("a", true);
             short_name(&Assignment { instance_id: InstanceId::new(id), ..task })
         };
-        assert_eq!(named("web.instance-01234567-89ab-cdef-0123-456789abcdef"), "0123456789ab");
-        assert_eq!(named("odd"), "odd");
+        assert_eq!(name_of("web.instance-01234567-89ab-cdef-0123-456789abcdef"), "0123456789ab");
+        assert_eq!(name_of("odd"), "odd");
     }
 
     #[test]
     fn forbidden_config_is_task_error_and_the_rest_is_task_failed() {
-        let told = runtime_failure(&RuntimeError::Config(ConfigError::Privileged));
-        assert_eq!(told.state, TaskState::Error);
-        assert!(told.message.contains("--allow-privileged"), "{}", told.message);
-        let told = runtime_failure(&RuntimeError::NotCreated("no space left".into()));
-        assert_eq!(told.state, TaskState::Failed);
+        let status = runtime_failure(&RuntimeError::Config(ConfigError::Privileged));
+        assert_eq!(status.state, TaskState::Error);
+        assert!(status.message.contains("--allow-privileged"), "{}", status.message);
+        let status = runtime_failure(&RuntimeError::NotCreated("no space left".into()));
+        assert_eq!(status.state, TaskState::Failed);
     }
 }

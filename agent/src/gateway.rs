@@ -112,16 +112,16 @@ impl Gateway {
         run_dir: PathBuf,
         (names, services): (DnsAccess, PortExposure),
         rules: String,
-        kept: GatewayCache,
+        cache: GatewayCache,
     ) -> Gateway {
         Gateway {
             run_dir,
             dns_access: names,
             services,
             nft_table: rules,
-            table: watch::Sender::new(NumberedTable { table: kept.table(), number: 0 }),
-            certificates: watch::Sender::new(kept.certificates()),
-            cache: Arc::new(kept),
+            table: watch::Sender::new(NumberedTable { table: cache.table(), number: 0 }),
+            certificates: watch::Sender::new(cache.certificates()),
+            cache: Arc::new(cache),
             assembler: Arc::default(),
             bridge: watch::Sender::default(),
             yields_dns_port: watch::Sender::default(),
@@ -134,15 +134,15 @@ impl Gateway {
     }
 
     /// Applies a service table update from the leader.
-    pub fn update_services(&self, news: ServiceUpdate) {
+    pub fn update_services(&self, update: ServiceUpdate) {
         let mut followed = self.assembler.lock().unwrap_or_else(PoisonError::into_inner);
-        self.numbered.send_replace(news.number != 0);
+        self.numbered.send_replace(update.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
-        let number = news.number.max(1);
-        let now = followed.push(&self.table.borrow().table, news);
-        self.table.send_if_modified(|known| match now {
-            Some(table) if table != known.table || number != known.number => {
-                *known = NumberedTable { table, number };
+        let number = update.number.max(1);
+        let now = followed.push(&self.table.borrow().table, update);
+        self.table.send_if_modified(|current| match now {
+            Some(table) if table != current.table || number != current.number => {
+                *current = NumberedTable { table, number };
                 true
             }
             _ => false,
@@ -150,8 +150,8 @@ impl Gateway {
     }
 
     /// Applies an HTTPS certificate update from the leader.
-    pub fn update_certificates(&self, news: CertificateUpdate) {
-        self.certificates.send_modify(|known| news.apply(known));
+    pub fn update_certificates(&self, update: CertificateUpdate) {
+        self.certificates.send_modify(|current| update.apply(current));
     }
 
     /// Returns this node's API certificate, if the leader has sent one.
@@ -178,7 +178,7 @@ impl Gateway {
     /// Serves DNS on the bridge address, which containers on the bridge use as their DNS server.
     pub fn serve_bridge(&self, address: Ipv4Addr, prefix: u8) {
         let bridge = (address, prefix);
-        self.bridge.send_if_modified(|known| known.replace(bridge) != Some(bridge));
+        self.bridge.send_if_modified(|current| current.replace(bridge) != Some(bridge));
     }
 
     /// Returns the DNS server for containers on a bridge with this address, or `None` if the
@@ -189,11 +189,11 @@ impl Gateway {
         }
         self.serve_bridge(address, prefix);
         let (mut listens, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
-        let known =
+        let settled =
             listens.wait_for(|listens| listens.at.contains(&ip) || listens.taken.contains(&ip));
-        let known = timeout(READY_TIMEOUT, known).await;
-        let answers = known.is_ok_and(|known| known.is_ok_and(|listens| listens.at.contains(&ip)));
-        answers.then_some(address)
+        let settled = timeout(READY_TIMEOUT, settled).await;
+        let listening = settled.is_ok_and(|settled| settled.is_ok_and(|listens| listens.at.contains(&ip)));
+        listening.then_some(address)
     }
 
     /// Returns the service ports in use by other processes on this host.
@@ -217,12 +217,12 @@ impl Gateway {
 
     async fn keep_running(&self, executable: &Path, mut around: HostState) {
         loop {
-            let ended = match self.connect(executable).await {
+            let result = match self.connect(executable).await {
                 Ok(stream) => self.send_updates(stream, &mut around).await,
                 Err(error) => Err(error),
             };
             self.dns_listeners.send_replace(DnsListeners::default());
-            if let Err(error) = ended {
+            if let Err(error) = result {
                 tracing::warn!(%error, "gateway exited or is not responding, restarting it");
             }
             sleep(RETRY_DELAY).await;
@@ -270,7 +270,7 @@ impl Gateway {
 
     /// Sends every configuration change to the gateway until it exits.
     async fn send_updates(&self, stream: UnixStream, around: &mut HostState) -> io::Result<()> {
-        let HostState { reach, held, published, runtime } = around;
+        let HostState { reach, held: allocated, published, runtime } = around;
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
@@ -280,10 +280,10 @@ impl Gateway {
         let (mut told_number, mut certificates) = (0, self.certificates.subscribe());
         certificates.mark_changed();
         let hear = async {
-            let mut known = Vec::new();
-            while let Ok(Some(said)) = read_frame::<FromGateway>(&mut receive).await {
-                let (at, taken) = match said {
-                    FromGateway::Listens { at, taken } => (at, taken),
+            let mut last_in_use = Vec::new();
+            while let Ok(Some(message)) = read_frame::<FromGateway>(&mut receive).await {
+                let (at, in_use) = match message {
+                    FromGateway::Listens { at, taken: in_use } => (at, in_use),
                     FromGateway::Occupied(ports) => {
                         self.occupied.send_replace(ports);
                         continue;
@@ -300,56 +300,56 @@ impl Gateway {
                         continue;
                     }
                 };
-                let taken_now = taken.iter().copied().collect();
+                let taken_now = in_use.iter().copied().collect();
                 self.dns_listeners
                     .send_replace(DnsListeners { at: at.into_iter().collect(), taken: taken_now });
-                if taken != known && !taken.is_empty() {
-                    tracing::info!(addresses = ?taken, "port 53 is in use by another process, not serving DNS on these \
+                if in_use != last_in_use && !in_use.is_empty() {
+                    tracing::info!(addresses = ?in_use, "port 53 is in use by another process, not serving DNS on these \
                          addresses");
                 }
-                known = taken;
+                last_in_use = in_use;
             }
         };
         tokio::pin!(hear);
         loop {
             let NumberedTable { table: now, number } = table.borrow_and_update().clone();
-            let mut news = ServiceUpdate::between(told_table.as_ref(), &now);
-            if news.is_empty() && told_number != number {
-                news.push(ServiceUpdate::default());
+            let mut updates = ServiceUpdate::between(told_table.as_ref(), &now);
+            if updates.is_empty() && told_number != number {
+                updates.push(ServiceUpdate::default());
             }
-            news.iter_mut().for_each(|one| one.number = number);
+            updates.iter_mut().for_each(|update| update.number = number);
             told_number = number;
-            for news in news {
-                write_frame(&mut send, &ToGateway::Services(news))
+            for updates in updates {
+                write_frame(&mut send, &ToGateway::Services(updates))
                     .await
                     .map_err(io::Error::other)?;
             }
             told_table = Some(now);
-            let machine = self.host_config(
+            let host_config = self.host_config(
                 &reach.borrow_and_update(),
-                &held.borrow_and_update(),
+                &allocated.borrow_and_update(),
                 &published.borrow_and_update(),
             );
-            if told_machine.as_ref() != Some(&machine) {
-                let said = ToGateway::Machine(machine.clone());
-                write_frame(&mut send, &said).await.map_err(io::Error::other)?;
-                told_machine = Some(machine);
+            if told_machine.as_ref() != Some(&host_config) {
+                let message = ToGateway::Machine(host_config.clone());
+                write_frame(&mut send, &message).await.map_err(io::Error::other)?;
+                told_machine = Some(host_config);
             }
             if certificates.has_changed().unwrap_or(false) {
                 let mut all = certificates.borrow_and_update().clone();
                 all.remove(API_HOST);
-                let said = ToGateway::Certificates(all);
-                write_frame(&mut send, &said).await.map_err(io::Error::other)?;
+                let message = ToGateway::Certificates(all);
+                write_frame(&mut send, &message).await.map_err(io::Error::other)?;
             }
-            let yields = held.borrow_and_update().ports.contains(&DNS_PORT);
+            let yields = allocated.borrow_and_update().ports.contains(&DNS_PORT);
             self.yields_dns_port.send_replace(yields);
-            let (subnet, own) = (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
+            let (subnet, node_ip) = (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
             let silent = yields || self.dns_access == DnsAccess::Off;
             let names =
-                if silent { Vec::new() } else { dns_addresses(self.dns_access, subnet, &own) };
+                if silent { Vec::new() } else { dns_addresses(self.dns_access, subnet, &node_ip) };
             if told_names.as_ref() != Some(&names) {
-                let said = ToGateway::Names(names.clone());
-                write_frame(&mut send, &said).await.map_err(io::Error::other)?;
+                let message = ToGateway::Names(names.clone());
+                write_frame(&mut send, &message).await.map_err(io::Error::other)?;
                 told_names = Some(names);
             }
             tokio::select! {
@@ -358,7 +358,7 @@ impl Gateway {
                 Ok(()) = bridge.changed() => {}
                 Ok(()) = certificates.changed() => certificates.mark_changed(),
                 Ok(()) = reach.changed() => {}
-                Ok(()) = held.changed() => {}
+                Ok(()) = allocated.changed() => {}
                 Ok(()) = published.changed() => {}
             }
         }
@@ -367,7 +367,7 @@ impl Gateway {
     fn host_config(
         &self,
         reach: &AdvertisedAddress,
-        held: &Allocated,
+        allocated: &Allocated,
         published: &PortMaps,
     ) -> NodeNetwork {
         let published = published.iter().map(|(&(transport, port), &to)| PortForward {
@@ -375,15 +375,15 @@ impl Gateway {
             port,
             to,
         });
-        let mut held = held.ports.clone();
-        held.sort_unstable();
+        let mut allocated = allocated.ports.clone();
+        allocated.sort_unstable();
         NodeNetwork {
             services: (self.services != PortExposure::Nobody).then(|| self.nft_table.clone()),
             open_to: self.services,
             reach: reach.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
             published: published.collect(),
-            held,
+            held: allocated,
         }
     }
 
@@ -429,13 +429,13 @@ fn nft_identifier(name: &str) -> String {
 /// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
 /// allowed, can resolve only cluster names.
 fn dns_addresses(whom: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
-    let near =
+    let local_listener =
         |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Near(prefix) };
-    let mut names = vec![near(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
-    names.extend(bridge.map(|(ip, prefix)| near(ip, prefix)));
-    let own = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
-    let own = own.filter(|_| whom == DnsAccess::Network);
-    names.extend(own.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
+    let mut names = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
+    names.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
+    let node_ip = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
+    let node_ip = node_ip.filter(|_| whom == DnsAccess::Network);
+    names.extend(node_ip.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
     names
 }
 
@@ -454,32 +454,32 @@ mod tests {
     #[test]
     fn tables_from_older_leaders_are_not_acknowledged() {
         let directory = tempfile::tempdir().expect("a directory");
-        let kept = GatewayCache::new(directory.path(), &NodeKey::generate().expect("a key"));
+        let cache = GatewayCache::new(directory.path(), &NodeKey::generate().expect("a key"));
         let whom = (DnsAccess::Network, PortExposure::Network);
-        let gateway = Gateway::new(directory.path().into(), whom, String::new(), kept);
-        let (_, wanted) = gateway.applied_table();
-        for (number, answers) in [(5, true), (0, false), (6, true)] {
+        let gateway = Gateway::new(directory.path().into(), whom, String::new(), cache);
+        let (_, ack_required) = gateway.applied_table();
+        for (number, expected) in [(5, true), (0, false), (6, true)] {
             gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
-            assert_eq!(*wanted.borrow(), answers, "{number}");
+            assert_eq!(*ack_required.borrow(), expected, "{number}");
             assert_ne!(gateway.table.borrow().number, 0, "it is newer than that on the disk");
         }
         gateway.begin_session();
-        assert!(!*wanted.borrow());
+        assert!(!*ack_required.borrow());
     }
 
     #[test]
     fn other_hosts_can_query_dns_only_when_allowed() {
         let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
-        let asked = |whom, reach| -> Vec<(String, bool)> {
+        let listeners = |whom, reach| -> Vec<(String, bool)> {
             let names = dns_addresses(whom, bridge, reach).into_iter();
             names.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
         };
-        let own = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
-        let lan = [&own[..], &[("192.168.1.5".to_string(), false)]].concat();
-        assert_eq!(asked(DnsAccess::Network, "192.168.1.5"), lan);
-        assert_eq!(asked(DnsAccess::Local, "192.168.1.5"), own);
+        let local = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
+        let lan = [&local[..], &[("192.168.1.5".to_string(), false)]].concat();
+        assert_eq!(listeners(DnsAccess::Network, "192.168.1.5"), lan);
+        assert_eq!(listeners(DnsAccess::Local, "192.168.1.5"), local);
         for reach in ["", "127.0.0.1", "pi.lan"] {
-            assert_eq!(asked(DnsAccess::Network, reach), own, "{reach}");
+            assert_eq!(listeners(DnsAccess::Network, reach), local, "{reach}");
         }
     }
 }

@@ -65,12 +65,12 @@ impl HostMonitor {
             alerts.extend(self.storage_alerts());
             alerts.sort();
             alerts.dedup();
-            let known = self.alerts.send_replace(alerts.clone());
-            if pass == 0 || alerts != known {
+            let previous = self.alerts.send_replace(alerts.clone());
+            if pass == 0 || alerts != previous {
                 let encoded = codec::to_bytes(&alerts).unwrap_or_default();
                 let _also_logged = std::fs::write(self.run_dir.join(ALERTS_FILE), encoded);
             }
-            for alert in alerts.iter().filter(|alert| !known.contains(alert)) {
+            for alert in alerts.iter().filter(|alert| !previous.contains(alert)) {
                 tracing::warn!(fix = alert.remedy(), "{}", alert.describe());
             }
         }
@@ -93,8 +93,8 @@ async fn wifi_alerts(sysfs: &Path) -> Vec<HostAlert> {
 }
 
 async fn saves_power(interface: &str) -> bool {
-    for program in IW_PROGRAMS {
-        let mut iw = Command::new(program);
+    for binary in IW_PROGRAMS {
+        let mut iw = Command::new(binary);
         iw.args(["dev", interface, "get", "power_save"]).kill_on_drop(true);
         if let Ok(output) = iw.output().await {
             return output.stdout.trim_ascii().ends_with(b": on");

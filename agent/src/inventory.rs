@@ -54,23 +54,23 @@ pub struct Inventory {
 ///
 /// # Errors
 /// `/proc` or the file system of `data_dir` cannot be read.
-pub fn measure(data_dir: &Path, said: &ResourceOverrides) -> Result<Inventory, InventoryError> {
-    let mem_bytes = match said.mem_bytes {
+pub fn measure(data_dir: &Path, overrides: &ResourceOverrides) -> Result<Inventory, InventoryError> {
+    let mem_bytes = match overrides.mem_bytes {
         Some(bytes) => bytes,
         None => allocatable(total_memory(Path::new("/proc/meminfo"))?, SYSTEM_MEM_BYTES_MAX),
     };
-    let disk_bytes = match said.disk_bytes {
+    let disk_bytes = match overrides.disk_bytes {
         Some(bytes) => bytes,
         None => allocatable(total_disk(data_dir)?, SYSTEM_DISK_BYTES_MAX),
     };
     Ok(Inventory {
         total: Resources {
-            cpus_milli: said.cpus_milli.unwrap_or_else(cores_milli),
+            cpus_milli: overrides.cpus_milli.unwrap_or_else(cores_milli),
             mem_bytes,
             disk_bytes,
-            gpus: said.gpus.unwrap_or(0),
+            gpus: overrides.gpus.unwrap_or(0),
         },
-        ports: said.ports.clone().unwrap_or_else(|| vec![PORTS_DEFAULT]),
+        ports: overrides.ports.clone().unwrap_or_else(|| vec![PORTS_DEFAULT]),
         memory_cgroup: has_memory_cgroup(Path::new("/proc"), Path::new("/sys/fs/cgroup")),
     })
 }
@@ -141,8 +141,8 @@ mod tests {
         assert!(found.total.mem_bytes > 0);
         assert!(found.total.disk_bytes > 0);
         assert_eq!(found.ports, vec![PORTS_DEFAULT]);
-        let said = parse_resources("cpus:0.5;mem:64;disk:10;gpus:1;ports:[5-6]").unwrap();
-        let found = measure(Path::new("/nonexistent"), &said).unwrap();
+        let overrides = parse_resources("cpus:0.5;mem:64;disk:10;gpus:1;ports:[5-6]").unwrap();
+        let found = measure(Path::new("/nonexistent"), &overrides).unwrap();
         let total = Resources {
             cpus_milli: 500,
             mem_bytes: 64 * BYTES_PER_MIB,

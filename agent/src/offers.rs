@@ -67,17 +67,17 @@ impl Offers {
     }
 
     /// Returns an offer for the current state, or `None` if it is unchanged since the last offer.
-    pub(crate) fn next(&mut self, held: &Allocated) -> Option<Offer> {
-        let ports = self.free_ports(held);
+    pub(crate) fn next(&mut self, allocated: &Allocated) -> Option<Offer> {
+        let ports = self.free_ports(allocated);
         let mut offer = Offer {
-            id: self.last_sent.as_ref().map_or_else(String::new, |told| told.id.clone()),
+            id: self.last_sent.as_ref().map_or_else(String::new, |last_sent| last_sent.id.clone()),
             agent_id: self.agent.id.clone(),
             hostname: self.agent.name.clone(),
-            free: self.agent.total.minus(&held.taken),
+            free: self.agent.total.minus(&allocated.taken),
             ports,
             attributes: self.agent.attributes.clone(),
             roles: <_>::default(),
-            generation: held.generation,
+            generation: allocated.generation,
             devices: self.hardware.offered(),
             vitals: self.hardware.vitals.clone(),
             own_ports: self.withheld.ports.clone(),
@@ -85,7 +85,7 @@ impl Offers {
             forbids: self.withheld.forbids.clone(),
             knows_jobs: true,
         };
-        offer.mark_devices(&held.devices, true);
+        offer.mark_devices(&allocated.devices, true);
         if self.last_sent.as_ref() == Some(&offer) {
             return None;
         }
@@ -95,9 +95,9 @@ impl Offers {
         Some(offer)
     }
 
-    fn free_ports(&self, held: &Allocated) -> Vec<PortRange> {
-        let taken: Vec<u16> = held.ports.iter().chain(&self.occupied).copied().collect();
-        without_ports(&self.agent.ports, &taken)
+    fn free_ports(&self, allocated: &Allocated) -> Vec<PortRange> {
+        let in_use: Vec<u16> = allocated.ports.iter().chain(&self.occupied).copied().collect();
+        without_ports(&self.agent.ports, &in_use)
     }
 }
 
@@ -129,22 +129,22 @@ mod tests {
     #[test]
     fn an_offer_is_sent_only_when_it_changes() {
         let mut offers = offers();
-        let mut held = Allocated::default();
-        let first = offers.next(&held).expect("the first is told");
+        let mut allocated = Allocated::default();
+        let first = offers.next(&allocated).expect("the first is told");
         assert_eq!((first.id.as_str(), first.free.cpus_milli), ("n1-O1", 1000));
         assert_eq!(first.ports, [range(31_000, 31_009)]);
-        assert_eq!(offers.next(&held), None);
-        held.generation = 1;
-        let second = offers.next(&held).expect("a generation is something new");
+        assert_eq!(offers.next(&allocated), None);
+        allocated.generation = 1;
+        let second = offers.next(&allocated).expect("a generation is something new");
         assert_eq!((second.id.as_str(), second.generation), ("n1-O2", 1));
-        held.taken.cpus_milli = 1500;
-        held.ports = vec![31_000, 80];
-        let third = offers.next(&held).expect("less is free");
+        allocated.taken.cpus_milli = 1500;
+        allocated.ports = vec![31_000, 80];
+        let third = offers.next(&allocated).expect("less is free");
         assert_eq!((third.free.cpus_milli, third.ports), (0, vec![range(31_001, 31_009)]));
         offers.occupied.insert(31_005);
-        let fourth = offers.next(&held).expect("somebody listens");
+        let fourth = offers.next(&allocated).expect("somebody listens");
         assert_eq!(fourth.ports, [range(31_001, 31_004), range(31_006, 31_009)]);
-        assert_eq!(offers.next(&held), None);
+        assert_eq!(offers.next(&allocated), None);
     }
 
     #[test]

@@ -71,8 +71,8 @@ impl PeerServer {
     /// Serves requests on one link until it closes.
     pub async fn serve(self: &Arc<Self>, link: Link) {
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
-        let own = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer);
-        let own = own.map(|(_, streams)| streams.clone());
+        let local_streams = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer);
+        let local_streams = local_streams.map(|(_, streams)| streams.clone());
         let mut serving = JoinSet::new();
         loop {
             tokio::select! {
@@ -83,9 +83,9 @@ impl PeerServer {
                         let _ = send.reset(REFUSED.into());
                         continue;
                     };
-                    let (peers, own) = (Arc::clone(self), own.clone());
+                    let (peers, local_streams) = (Arc::clone(self), local_streams.clone());
                     serving.spawn(async move {
-                        if let Err(error) = peers.handle_request(&mut send, receive, own).await {
+                        if let Err(error) = peers.handle_request(&mut send, receive, local_streams).await {
                             let error: &dyn std::error::Error = &error;
                             tracing::debug!(error, "peer request failed");
                             // Reset the stream so that the peer does not mistake a partial response
@@ -106,11 +106,11 @@ impl PeerServer {
         &self,
         send: &mut SendStream,
         mut receive: RecvStream,
-        own: Option<Arc<Streams>>,
+        local_streams: Option<Arc<Streams>>,
     ) -> Result<(), PeerError> {
         // Requests from this node to itself have the same size limit as requests from the leader.
-        let most = if own.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
-        let request = read_frame_within(&mut receive, most);
+        let bytes_max = if local_streams.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
+        let request = read_frame_within(&mut receive, bytes_max);
         let request =
             match timeout(REQUEST_TIMEOUT, request).await.map_err(|_| PeerError::Timeout)? {
                 Ok(Some(request)) => request,
@@ -121,17 +121,17 @@ impl PeerServer {
                 }
                 Err(error) => return Err(error.into()),
             };
-        match (request, own) {
+        match (request, local_streams) {
             (PeerRequest::Image { reference }, _) => {
                 let reply = blobs::describe(&self.images, &self.name, &reference).await;
                 Ok(write_frame(send, &reply).await?)
             }
             (PeerRequest::Blob { digest, offset }, _) => {
-                let Ok(turn) = timeout(BLOB_QUEUE_TIMEOUT, self.blobs.acquire()).await else {
+                let Ok(permit) = timeout(BLOB_QUEUE_TIMEOUT, self.blobs.acquire()).await else {
                     return Ok(write_frame(send, &PeerReply::Busy).await?);
                 };
                 let sent = blobs::send(&self.images, &digest, offset, send).await;
-                drop(turn);
+                drop(permit);
                 sent
             }
             (PeerRequest::Machine(request), Some(streams)) => {

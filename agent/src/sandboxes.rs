@@ -67,8 +67,8 @@ pub enum SandboxError {
 
 fn is_overlay(directory: &Path) -> bool {
     let existing = directory.ancestors().find(|path| path.exists());
-    let seen = existing.and_then(|path| nix::sys::statfs::statfs(path).ok());
-    seen.is_some_and(|seen| seen.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC)
+    let stats = existing.and_then(|path| nix::sys::statfs::statfs(path).ok());
+    stats.is_some_and(|stats| stats.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC)
 }
 
 #[derive(Clone, Debug)]
@@ -171,15 +171,15 @@ impl Sandboxes {
         now: SystemTime,
         at: Instant,
     ) -> Result<(), SandboxError> {
-        let mut ended = self.ended(keep, at)?;
-        ended.sort_by_key(|(_, changed)| std::cmp::Reverse(*changed));
+        let mut exited = self.ended(keep, at)?;
+        exited.sort_by_key(|(_, changed)| std::cmp::Reverse(*changed));
         let (mut bytes, mut owners) = (0u64, BTreeSet::new());
-        for (count, (path, changed)) in ended.into_iter().enumerate() {
+        for (count, (path, changed)) in exited.into_iter().enumerate() {
             // If the clock was set back, ages are negative; they count as zero.
             let age = now.duration_since(changed).unwrap_or_default();
             let old = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
             let is_latest =
-                owners.len() < OWNERS_MAX && owner(&path).is_some_and(|one| owners.insert(one));
+                owners.len() < OWNERS_MAX && owner(&path).is_some_and(|owner_id| owners.insert(owner_id));
             if (count < RETAINED_MAX || is_latest) && !old {
                 bytes = bytes.saturating_add(bytes_in(&path));
                 if bytes <= RETAINED_BYTES_MAX {
@@ -205,22 +205,22 @@ impl Sandboxes {
         at: Instant,
     ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
         let young = {
-            let mut made = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
-            made.retain(|_, made| at.saturating_duration_since(*made) < GC_GRACE_PERIOD);
-            made.clone()
+            let mut created_at = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
+            created_at.retain(|_, created_at| at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD);
+            created_at.clone()
         };
-        let kept = |name: TaskId| keep.contains(&name) || young.contains_key(&name);
+        let is_retained = |name: TaskId| keep.contains(&name) || young.contains_key(&name);
         let listing = |source| SandboxError::List { path: self.sandboxes.clone(), source };
-        let mut ended = Vec::new();
+        let mut exited = Vec::new();
         for entry in std::fs::read_dir(&self.sandboxes).map_err(listing)? {
             let entry = entry.map_err(listing)?;
-            if !entry.file_name().to_str().is_some_and(|name| kept(TaskId::new(name))) {
+            if !entry.file_name().to_str().is_some_and(|name| is_retained(TaskId::new(name))) {
                 let path = entry.path();
                 let changed = last_change(&path);
-                ended.push((path, changed));
+                exited.push((path, changed));
             }
         }
-        Ok(ended)
+        Ok(exited)
     }
 }
 
@@ -339,8 +339,8 @@ mod tests {
         sandboxes.create_shared(&id("pod"), "html").unwrap();
         assert_eq!(names(&shared), [""; 0], "an earlier try leaves nothing");
         for bad in ["", ".", "..", "../x", "a/b"] {
-            let refused = sandboxes.create_shared(&id("pod"), bad);
-            assert!(matches!(refused, Err(SandboxError::Volume(_))), "{bad:?}");
+            let result = sandboxes.create_shared(&id("pod"), bad);
+            assert!(matches!(result, Err(SandboxError::Volume(_))), "{bad:?}");
         }
     }
 
@@ -380,8 +380,8 @@ mod tests {
         let run = |job: &str, minutes_ago: u64| {
             let task = id(&format!("@jobs_{job}.instance-{minutes_ago}._app.1"));
             let (sandbox, _) = sandboxes.create(&task).unwrap();
-            let ended = now - Duration::from_secs(60 * minutes_ago);
-            fs::File::open(&sandbox).unwrap().set_modified(ended).unwrap();
+            let exited_at = now - Duration::from_secs(60 * minutes_ago);
+            fs::File::open(&sandbox).unwrap().set_modified(exited_at).unwrap();
             sandbox
         };
         let (last, earlier) = (run("nightly", 600), run("nightly", 2040));

@@ -55,17 +55,17 @@ impl SecretStore {
     pub fn seal_assignments(
         &self,
         set: &mut AssignmentSet,
-        held: &BTreeMap<TaskId, Arc<Assignment>>,
+        current: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError> {
         let values = std::mem::take(&mut set.secrets);
         for assignment in &mut set.put {
-            let before = held.get(&assignment.task_id);
-            let mut before = before.iter().flat_map(|held| held.spec.all_secrets());
+            let before = current.get(&assignment.task_id);
+            let mut before = before.iter().flat_map(|current| current.spec.all_secrets());
             for secret in assignment.spec.secrets_mut() {
                 // Secrets can be matched by position, because a task's spec never changes.
                 let same = before.next().filter(|old| old.source == secret.source);
                 secret.value = match same.and_then(|old| old.value.clone()) {
-                    Some(kept) => Some(kept),
+                    Some(existing) => Some(existing),
                     None => self.sealed(values.get(&secret.source), &secret.source)?,
                 };
             }
@@ -124,15 +124,15 @@ fn check_env_value(
     variable: &str,
     value: &Secret,
 ) -> Result<(), SecretsError> {
-    let refused = |what| SecretsError::NotText {
+    let not_text = |what| SecretsError::NotText {
         secret: secret.source.clone(),
         variable: variable.to_string(),
         what,
     };
     if value.expose().contains(&0) {
-        return Err(refused("a NUL byte"));
+        return Err(not_text("a NUL byte"));
     }
-    std::str::from_utf8(value.expose()).map(|_| ()).map_err(|_| refused("invalid UTF-8"))
+    std::str::from_utf8(value.expose()).map(|_| ()).map_err(|_| not_text("invalid UTF-8"))
 }
 
 #[cfg(test)]
@@ -200,11 +200,11 @@ mod tests {
         let mut first = set(vec![with(&[("db", env("DB"))])], &[("db", b"old")]);
         safe.seal_assignments(&mut first, &BTreeMap::new()).expect("seals");
         let id = first.put[0].task_id.clone();
-        let held: BTreeMap<_, _> = [(id, Arc::new(first.put.remove(0)))].into();
+        let current: BTreeMap<_, _> = [(id, Arc::new(first.put.remove(0)))].into();
         for values in [&[("db", &b"new"[..])][..], &[]] {
             let mut again = set(vec![with(&[("db", env("DB"))])], values);
-            safe.seal_assignments(&mut again, &held).expect("takes");
-            assert_eq!(again.put[0], **held.values().next().expect("one"), "not even sealed anew");
+            safe.seal_assignments(&mut again, &current).expect("takes");
+            assert_eq!(again.put[0], **current.values().next().expect("one"), "not even sealed anew");
         }
     }
 
@@ -215,14 +215,14 @@ mod tests {
             (Some(b"hush\0"), "contains a NUL byte"),
             (Some(b"hush\xff"), "invalid UTF-8"),
         ];
-        for (value, words) in rows {
+        for (value, expected) in rows {
             let safe = safe();
             let values: Vec<(&str, &[u8])> = value.map(|value| ("db", value)).into_iter().collect();
             let mut set = set(vec![with(&[("db", env("DB"))])], &values);
             safe.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
             let error = safe.open(&set.put[0].spec).expect_err("refused");
-            let told = format!("{error} {error:?}");
-            assert!(told.contains(words) && !told.contains("hush"), "{told}");
+            let message = format!("{error} {error:?}");
+            assert!(message.contains(expected) && !message.contains("hush"), "{message}");
         }
     }
 }

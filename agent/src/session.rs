@@ -95,11 +95,11 @@ pub(crate) struct SessionContext {
     pub gateway: Gateway,
 }
 
-/// Maintains a session with the leader until `leave` is cancelled.
+/// Maintains a session with the leader until `shutdown` is cancelled.
 pub(crate) async fn maintain(
     endpoint: Arc<Endpoint>,
     speaker: SessionContext,
-    leave: CancellationToken,
+    shutdown: CancellationToken,
 ) {
     let mut pause = REDIAL_MIN;
     let mut preferred: Option<NodeId> = None;
@@ -109,9 +109,9 @@ pub(crate) async fn maintain(
         addresses.mark_unchanged();
         let mut welcomed = false;
         let first = preferred.take();
-        let ended = tokio::select! {
-            () = leave.cancelled() => return,
-            ended = session(&endpoint, &speaker, first.as_ref(), &doubters, &mut welcomed) => ended,
+        let result = tokio::select! {
+            () = shutdown.cancelled() => return,
+            result = session(&endpoint, &speaker, first.as_ref(), &doubters, &mut welcomed) => result,
         };
         if welcomed {
             speaker.reconciling.set_connected(false).await;
@@ -119,14 +119,14 @@ pub(crate) async fn maintain(
         }
         // Removal is final once the leader has reported it to any component of this node.
         let removed = *endpoint.dismissal().borrow() == Some(Dismissal::Removed);
-        let ended = match ended {
+        let result = match result {
             Err(_) if removed => Err(SessionError::Dismissal(Dismissal::Removed)),
-            ended => ended,
+            result => result,
         };
-        match ended {
+        match result {
             // Reconnect after the minimum delay, trying the leader that this master named first.
             Err(SessionError::NotLeading { leader, masters }) => {
-                masters.iter().for_each(|sighting| speaker.directory.record_gossip(sighting));
+                masters.iter().for_each(|observation| speaker.directory.record_gossip(observation));
                 tracing::debug!(?leader, "master is not the leader");
                 if leader.is_some() {
                     pause = REDIAL_MIN;
@@ -136,7 +136,7 @@ pub(crate) async fn maintain(
             Err(SessionError::Dismissal(dismissal)) => {
                 handle_dismissal(&endpoint, &speaker, dismissal).await;
                 tokio::select! {
-                    () = leave.cancelled() => return,
+                    () = shutdown.cancelled() => return,
                     () = tokio::time::sleep(jittered(REDIAL_REJECTED)) => continue,
                 }
             }
@@ -148,7 +148,7 @@ pub(crate) async fn maintain(
             Ok(()) => {}
         }
         tokio::select! {
-            () = leave.cancelled() => return,
+            () = shutdown.cancelled() => return,
             _ = addresses.changed() => {}
             () = tokio::time::sleep(jittered(pause)) => pause = (pause * 2).min(REDIAL_MAX),
         }
@@ -177,13 +177,13 @@ async fn dial(
     preferred: Option<&NodeId>,
     doubters: &RejectingMasters,
 ) -> Result<Link, SessionError> {
-    let mut places = directory.masters();
+    let mut masters = directory.masters();
     // The sort is stable, so among equals the most recently seen address stays first.
-    places.sort_by_key(|(id, _)| {
+    masters.sort_by_key(|(id, _)| {
         (doubters.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
     });
-    let dials = places.into_iter().enumerate().map(|(turn, (id, address))| async move {
-        tokio::time::sleep(STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
+    let dials = masters.into_iter().enumerate().map(|(index, (id, address))| async move {
+        tokio::time::sleep(STAGGER * u32::try_from(index).unwrap_or(u32::MAX)).await;
         // Accept any master, even if it has taken over another master's address.
         let expected = id.as_ref().filter(|id| preferred == Some(*id));
         endpoint.connect(address, Alpn::Agent, expected).await
@@ -213,7 +213,7 @@ async fn session(
     if let Some(peer) = &link.peer {
         speaker.directory.record(&peer.node_id, peer.role, address);
     }
-    let told = |error| {
+    let classify_error = |error| {
         let Some(reason) = connection.0.close_reason() else { return error };
         match (Dismissal::of(&reason), &link.peer) {
             (Some(dismissal), _) => SessionError::Dismissal(dismissal),
@@ -224,17 +224,17 @@ async fn session(
         }
     };
     let mut agent = messages::with_hardware(&speaker.agent, &speaker.hardware.borrow());
-    let own = agent.id.clone();
-    let near = || -> Vec<Vec<SocketAddr>> {
+    let local_id = agent.id.clone();
+    let peer_addresses = || -> Vec<Vec<SocketAddr>> {
         let others =
-            speaker.directory.observations().into_iter().filter(|s| s.node_id.agent() != own);
+            speaker.directory.observations().into_iter().filter(|s| s.node_id.agent() != local_id);
         others.map(|other| other.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
-    agent.reach = address::advertised_address(advertised, &near(), &speaker.reach.borrow());
+    agent.reach = address::advertised_address(advertised, &peer_addresses(), &speaker.reach.borrow());
     speaker.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
-    let (mut send, mut receive) = opened.map_err(told)?;
+    let (mut send, mut receive) = opened.map_err(classify_error)?;
     let greeted = messages::handshake(
         &agent,
         (endpoint.incarnation(), speaker.gateway.routes_services()),
@@ -242,7 +242,7 @@ async fn session(
         &mut receive,
     )
     .await;
-    greeted.map_err(told)?;
+    greeted.map_err(classify_error)?;
     *welcomed = true;
     endpoint.set_dismissal(None);
     speaker.reconciling.set_connected(true).await;
@@ -250,11 +250,11 @@ async fn session(
     let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
         speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
-    let look = |known: &AdvertisedAddress| address::advertised_address(advertised, &near(), known);
-    let reach = Some(&look as messages::DetectAddress<'_>);
+    let detect = |previous: &AdvertisedAddress| address::advertised_address(advertised, &peer_addresses(), previous);
+    let reach = Some(&detect as messages::DetectAddress<'_>);
     speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);
-    let heard = messages::MessageContext {
+    let context = messages::MessageContext {
         reconciling,
         directory,
         images,
@@ -266,16 +266,16 @@ async fn session(
         reach,
     };
     let mut serving = JoinSet::new();
-    let ended = tokio::select! {
-        ended = messages::exchange_messages(&agent, heard, send, receive) => ended,
+    let result = tokio::select! {
+        result = messages::exchange_messages(&agent, context, send, receive) => result,
         lost = serve_streams(&connection.0, streams, &mut serving) => Err(SessionError::Lost(lost)),
         () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
             Err(SessionError::NotLeading { leader: Some(leader), masters: Vec::new() })
         }
     };
-    let ended = ended.map_err(told);
-    match &ended {
+    let result = result.map_err(classify_error);
+    match &result {
         // A new session will follow, but keep this connection open for the user streams still using
         // it.
         Err(SessionError::Ended | SessionError::Changed | SessionError::NotLeading { .. })
@@ -286,7 +286,7 @@ async fn session(
         Err(error) => connection.0.close(CLOSE_FAILED.into(), error.to_string().as_bytes()),
         Ok(()) => {}
     }
-    ended
+    result
 }
 
 /// Keeps a connection open until all its streams have closed.

@@ -89,10 +89,10 @@ impl Streams {
         match request {
             StreamRequest::Logs { task_id, stderr, follow, tail_lines, since, timestamps } => {
                 let name = if stderr { "stderr" } else { "stdout" };
-                let wanted =
+                let log_request =
                     logs::LogRequest { task_id, name, follow, tail_lines, since, timestamps };
                 let reader_left = send.stopped();
-                let serve = logs::serve(&self.sandboxes, &self.roster, wanted, send);
+                let serve = logs::serve(&self.sandboxes, &self.roster, log_request, send);
                 tokio::select! {
                     served = serve => served,
                     // The reader has closed its end.
@@ -174,13 +174,13 @@ impl Streams {
             }
             StreamRequest::Os(request) => os::handle_request(&self.system, request, send).await,
             StreamRequest::StageOs => os::stage(&self.system, receive, send).await,
-            StreamRequest::Probe(sighting) => {
+            StreamRequest::Probe(observation) => {
                 write_frame(send, &StreamReply::Ready).await?;
-                let seen = match self.endpoint.get() {
-                    Some(own) => probe(own, &sighting.node_id, &sighting.addresses).await,
+                let result = match self.endpoint.get() {
+                    Some(endpoint) => probe(endpoint, &observation.node_id, &observation.addresses).await,
                     None => NodeProbeResult::Unknown,
                 };
-                Ok(write_frame(send, &seen).await?)
+                Ok(write_frame(send, &result).await?)
             }
         }
     }

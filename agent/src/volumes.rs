@@ -175,7 +175,7 @@ impl Volumes {
 
     /// Removes volumes; returns those that were removed.
     pub fn remove_all(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
-        let gone = |id: &VolumeId| match self.remove(id) {
+        let try_remove = |id: &VolumeId| match self.remove(id) {
             Ok(()) => true,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
@@ -183,7 +183,7 @@ impl Volumes {
                 false
             }
         };
-        ids.into_iter().filter(gone).collect()
+        ids.into_iter().filter(try_remove).collect()
     }
 }
 
@@ -197,10 +197,10 @@ fn ids_in(directory: &Path) -> Vec<VolumeId> {
 /// the name must not escape the directory.
 fn file_name(id: &VolumeId) -> Result<String, VolumeError> {
     let name = id.as_str();
-    let plain = !name.contains([SLASH, '\0'])
+    let is_valid = !name.contains([SLASH, '\0'])
         && !name.starts_with('/')
         && name.split('#').filter(|p| !p.is_empty()).count() > 2;
-    if plain { Ok(name.replace('/', SLASH_TEXT)) } else { Err(VolumeError::Name(id.clone())) }
+    if is_valid { Ok(name.replace('/', SLASH_TEXT)) } else { Err(VolumeError::Name(id.clone())) }
 }
 
 fn create(path: &Path, mode: u32) -> Result<(), VolumeError> {
@@ -234,21 +234,21 @@ mod tests {
     fn a_volume_keeps_its_data_until_it_is_removed() {
         let data = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(data.path()).unwrap();
-        let (one, two) = (id("db#data#1"), id("db#data#2"));
-        let path = volumes.ensure(&one).unwrap();
+        let (first, two) = (id("db#data#1"), id("db#data#2"));
+        let path = volumes.ensure(&first).unwrap();
         fs::write(path.join("file"), "kept").unwrap();
         volumes.ensure(&two).unwrap();
         let again = Volumes::open(data.path()).unwrap();
-        assert_eq!(fs::read_to_string(again.ensure(&one).unwrap().join("file")).unwrap(), "kept");
+        assert_eq!(fs::read_to_string(again.ensure(&first).unwrap().join("file")).unwrap(), "kept");
         let listed = again.list().unwrap();
-        assert_eq!(listed.iter().map(|v| &v.id).collect::<Vec<_>>(), [&one, &two]);
+        assert_eq!(listed.iter().map(|v| &v.id).collect::<Vec<_>>(), [&first, &two]);
         assert!(listed[0].size_bytes > 0 && listed[1].size_bytes == 0);
         // A volume that never existed counts as removed; one that cannot be removed does not.
         let odd = id("odd");
-        let gone = again.remove_all([one.clone(), id("db#data#3"), odd].into());
-        assert_eq!(gone, [one.clone(), id("db#data#3")].into());
+        let removed = again.remove_all([first.clone(), id("db#data#3"), odd].into());
+        assert_eq!(removed, [first.clone(), id("db#data#3")].into());
         assert_eq!(again.list().unwrap().len(), 1);
-        assert!(again.ensure(&one).unwrap().read_dir().unwrap().next().is_none());
+        assert!(again.ensure(&first).unwrap().read_dir().unwrap().next().is_none());
     }
 
     #[test]

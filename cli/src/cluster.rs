@@ -33,14 +33,14 @@ pub struct NewArgs {
     out: PathBuf,
 }
 
-pub fn run(verb: ClusterCommand, as_json: bool) -> Result<u8> {
-    let ClusterCommand::New(NewArgs { name, out }) = verb;
-    let made = BootstrapFile::generate(&name)?;
+pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
+    let ClusterCommand::New(NewArgs { name, out }) = command;
+    let bootstrap = BootstrapFile::generate(&name)?;
     std::fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
-    let (founding, token) =
+    let (bootstrap_path, token) =
         (out.join(format!("{name}.founding")), out.join(format!("{name}.token")));
     // `bramble-image flash` writes `NAME.founded` once an SD card has the bootstrap file.
-    for path in [&founding, &token, &out.join(format!("{name}.founded"))] {
+    for path in [&bootstrap_path, &token, &out.join(format!("{name}.founded"))] {
         if path.symlink_metadata().is_ok() {
             bail!(
                 "{} already exists and may be the only copy of a cluster's keys. Choose \
@@ -49,27 +49,27 @@ pub fn run(verb: ClusterCommand, as_json: bool) -> Result<u8> {
             );
         }
     }
-    let text = made.token.to_string();
-    write_new(&founding, made.render().expose())?;
+    let text = bootstrap.token.to_string();
+    write_new(&bootstrap_path, bootstrap.render().expose())?;
     if let Err(error) = write_new(&token, format!("{text}\n").as_bytes()) {
         // The bootstrap file is useless without the token, and nobody has seen it yet.
-        let _ = std::fs::remove_file(&founding);
+        let _ = std::fs::remove_file(&bootstrap_path);
         return Err(error);
     }
     if as_json {
         print_json(&json!({
-            "name": name, "cluster": made.cluster_id, "token": text,
-            "foundingFile": founding, "tokenFile": token,
+            "name": name, "cluster": bootstrap.cluster_id, "token": text,
+            "foundingFile": bootstrap_path, "tokenFile": token,
         }))?;
         return Ok(0);
     }
-    let (founding, token) = (founding.display(), token.display());
+    let (bootstrap_path, token) = (bootstrap_path.display(), token.display());
     print(&format!(
-        "{founding} bootstraps cluster \"{name}\" ({id}) and contains its master key.\nUse \
+        "{bootstrap_path} bootstraps cluster \"{name}\" ({id}) and contains its master key.\nUse \
          it on exactly ONE node, which deletes it after use:\n    bramble up --founding \
-         {founding}\n{token} contains the join token for all other nodes:\n    bramble up \
+         {bootstrap_path}\n{token} contains the join token for all other nodes:\n    bramble up \
          --token {text}\nNodes can start in any order.\n",
-        id = made.cluster_id,
+        id = bootstrap.cluster_id,
     ))?;
     Ok(0)
 }
@@ -79,11 +79,11 @@ fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
     let written = || {
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path)?;
-        let whole = file.write_all(bytes).and_then(|()| file.sync_all());
-        if whole.is_err() {
+        let result = file.write_all(bytes).and_then(|()| file.sync_all());
+        if result.is_err() {
             let _ = std::fs::remove_file(path);
         }
-        whole?;
+        result?;
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     };
@@ -104,22 +104,22 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let out = directory.path().join("made/here");
         new("home", &out).expect("makes");
-        let (founding, token) = (out.join("home.founding"), out.join("home.token"));
-        for path in [&founding, &token] {
+        let (bootstrap_path, token) = (out.join("home.founding"), out.join("home.token"));
+        for path in [&bootstrap_path, &token] {
             assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o600);
         }
-        let read = BootstrapFile::read(&founding).expect("reads");
+        let read = BootstrapFile::read(&bootstrap_path).expect("reads");
         let text = std::fs::read_to_string(&token).expect("reads");
         assert_eq!(text.trim(), read.token.to_string());
-        for (kept, other) in [(&founding, &token), (&token, &founding)] {
+        for (existing, other) in [(&bootstrap_path, &token), (&token, &bootstrap_path)] {
             std::fs::remove_file(other).expect("removes");
-            let before = std::fs::read(kept).expect("reads");
-            let said = new("home", &out).expect_err("refused").to_string();
-            assert!(said.contains(&kept.display().to_string()) && said.contains("NAME"), "{said}");
-            assert!(!other.exists() && std::fs::read(kept).expect("reads") == before);
+            let before = std::fs::read(existing).expect("reads");
+            let error = new("home", &out).expect_err("refused").to_string();
+            assert!(error.contains(&existing.display().to_string()) && error.contains("NAME"), "{error}");
+            assert!(!other.exists() && std::fs::read(existing).expect("reads") == before);
             std::fs::write(other, &before).expect("writes");
         }
-        let said = new("a/b", &out).expect_err("refused").to_string();
-        assert!(said.contains("a/b"), "{said}");
+        let error = new("a/b", &out).expect_err("refused").to_string();
+        assert!(error.contains("a/b"), "{error}");
     }
 }

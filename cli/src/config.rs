@@ -226,7 +226,7 @@ pub struct NodeConfig {
 pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
     let runs =
-        KEYS.iter().any(|(known, _)| *known == key) && !LOCATION_KEYS.contains(&key.as_str());
+        KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
     arg.hide(runs || key == "no-rebalance")
 }
 
@@ -283,7 +283,7 @@ impl Settings {
         file: &toml::Table,
         path: &str,
     ) -> Result<Self> {
-        if let Some(unknown) = file.keys().find(|key| !KEYS.iter().any(|(known, _)| known == key)) {
+        if let Some(unknown) = file.keys().find(|key| !KEYS.iter().any(|(known_key, _)| known_key == key)) {
             bail!("{path}: unknown key {unknown:?}; `bramble up --print-config` lists the keys");
         }
         let mut values = BTreeMap::new();
@@ -343,9 +343,9 @@ impl Settings {
         let docker_config = self.get("docker-config");
         let cgroup_parent = match self.get("cgroup-parent") {
             "" => default_cgroup_parent(&data_dir),
-            given if given.starts_with('/') && !given.contains("..") => given.to_string(),
-            given => {
-                bail!("invalid cgroup-parent {given:?}: expected an absolute path such as /bramble")
+            parent if parent.starts_with('/') && !parent.contains("..") => parent.to_string(),
+            parent => {
+                bail!("invalid cgroup-parent {parent:?}: expected an absolute path such as /bramble")
             }
         };
         Ok(NodeConfig {
@@ -407,9 +407,9 @@ impl Settings {
 
     fn acme(&self) -> Result<Option<AcmeServer>> {
         let text = |key| Some(self.get(key).trim()).filter(|text| !text.is_empty());
-        let (mail, authority) = (text("acme-mail"), text("acme-authority"));
+        let (mail, ca) = (text("acme-mail"), text("acme-authority"));
         let Some(directory) = text("acme") else {
-            match mail.or(authority) {
+            match mail.or(ca) {
                 Some(_) => {
                     bail!("acme-mail and acme-authority require acme to be set")
                 }
@@ -431,8 +431,8 @@ impl Settings {
                  me@example.com"
             );
         }
-        let authority = authority.map(PathBuf::from);
-        if let Some(path) = &authority {
+        let ca = ca.map(PathBuf::from);
+        if let Some(path) = &ca {
             let text = std::fs::read_to_string(path)
                 .with_context(|| format!("failed to read acme-authority {}", path.display()))?;
             if certificate_of(&text).is_none() {
@@ -442,7 +442,7 @@ impl Settings {
         Ok(Some(AcmeServer {
             directory: directory.to_string(),
             email: mail.map(str::to_string),
-            ca_file: authority,
+            ca_file: ca,
         }))
     }
 
@@ -452,7 +452,7 @@ impl Settings {
                 .context("failed to read the hostname")?
                 .to_string_lossy()
                 .into_owned(),
-            given => given.to_string(),
+            configured => configured.to_string(),
         };
         let good = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
         if name.is_empty() || name.len() > 63 || !name.chars().all(good) {
@@ -553,19 +553,19 @@ pub fn short_name(text: &[u8]) -> String {
     format!("{:08x}", hash >> 32)
 }
 
-fn read_file(given: Option<&Path>) -> Result<(toml::Table, String)> {
-    let path = given.unwrap_or(Path::new(CONFIG_FILE));
-    let shown = path.display().to_string();
+fn read_file(explicit_path: Option<&Path>) -> Result<(toml::Table, String)> {
+    let path = explicit_path.unwrap_or(Path::new(CONFIG_FILE));
+    let display_path = path.display().to_string();
     match std::fs::read(path) {
         Ok(bytes) => {
-            let text = text::read(&bytes).with_context(|| format!("failed to read {shown}"))?;
-            let table = text.parse().with_context(|| format!("failed to parse {shown}"))?;
-            Ok((table, shown))
+            let text = text::read(&bytes).with_context(|| format!("failed to read {display_path}"))?;
+            let table = text.parse().with_context(|| format!("failed to parse {display_path}"))?;
+            Ok((table, display_path))
         }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && given.is_none() => {
-            Ok((toml::Table::new(), shown))
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && explicit_path.is_none() => {
+            Ok((toml::Table::new(), display_path))
         }
-        Err(error) => Err(error).with_context(|| format!("failed to read {shown}")),
+        Err(error) => Err(error).with_context(|| format!("failed to read {display_path}")),
     }
 }
 

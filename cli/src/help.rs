@@ -55,7 +55,7 @@ mod tests {
     use clap::{Arg, CommandFactory};
 
     fn visible(command: &Command) -> impl Iterator<Item = &Command> {
-        command.get_subcommands().filter(|one| !one.is_hide_set() && one.get_name() != "help")
+        command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set() && subcommand.get_name() != "help")
     }
 
     #[test]
@@ -97,13 +97,13 @@ mod tests {
         let about = command.get_long_about().map_or_else(|| summary(command), ToString::to_string);
         let usage = command.clone().render_usage().to_string();
         let examples = command.get_after_help().map(|text| format!("\n{text}\n"));
-        let own =
-            command.get_arguments().filter(|one| !one.is_global_set() && one.get_id() != "help");
+        let args =
+            command.get_arguments().filter(|arg| !arg.is_global_set() && arg.get_id() != "help");
         let mut text = format!(
             "\n### {path}\n\n{about}\n\n```text\n{usage}\n{}```\n",
             examples.unwrap_or_default()
         );
-        text += &option_table(own);
+        text += &option_table(args);
         text.extend(
             visible(command).map(|child| section(child, &format!("{path} {}", child.get_name()))),
         );
@@ -122,7 +122,7 @@ mod tests {
         for (heading, commands) in groups(&root) {
             page += &format!("\n## {heading}\n");
             page.extend(
-                commands.iter().map(|one| section(one, &format!("bramble {}", one.get_name()))),
+                commands.iter().map(|subcommand| section(subcommand, &format!("bramble {}", subcommand.get_name()))),
             );
         }
         bramble_golden::check_generated("docs/reference/cli.md", &page);

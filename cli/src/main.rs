@@ -164,12 +164,12 @@ fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // Dispatch to the executor first: it must not have a second thread, an async runtime or a large
     // heap when it clones its container.
-    if let [_, verb, directory] = arguments.as_slice() {
+    if let [_, subcommand, directory] = arguments.as_slice() {
         let directory = Path::new(directory);
-        if verb != "gateway" {
+        if subcommand != "gateway" {
             priority::lower();
         }
-        match verb.to_str() {
+        match subcommand.to_str() {
             Some("executor") => return exit(bramble_agent::executor::main(directory)),
             Some("exec-in") => return exit(bramble_agent::executor::exec_main(directory)),
             Some("gateway") => return exit(bramble_gateway::main(directory)),
@@ -200,7 +200,7 @@ fn run(cli: Cli) -> Result<u8> {
         Command::Up(args) => serve(&args, &common, NodeRole::Full),
         Command::Master(args) => serve(&args, &common, NodeRole::Master),
         Command::Agent(args) => serve(&args, &common, NodeRole::Agent),
-        Command::Cluster(verb) => cluster::run(verb, common.json),
+        Command::Cluster(subcommand) => cluster::run(subcommand, common.json),
         Command::Down(args) => {
             let Some(config) = node_config(&args, &common)? else { return Ok(0) };
             client(node::down(config))
@@ -212,8 +212,8 @@ fn run(cli: Cli) -> Result<u8> {
         Command::Restore(args) => {
             let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
             let RestoreArgs { file, passphrase_file, yes, .. } = args;
-            let asked = node::Restore { file, passphrase_file, yes };
-            client(node::restore(config, asked, common.json))
+            let options = node::Restore { file, passphrase_file, yes };
+            client(node::restore(config, options, common.json))
         }
         Command::Recover(args) => {
             let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
@@ -221,8 +221,8 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Command::Uninstall(args) => {
             let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
-            let asked = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
-            client(node::uninstall(config, asked, common.json))
+            let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
+            client(node::uninstall(config, options, common.json))
         }
         Command::CheckKernel => client(node::check_kernel(common.json)),
         Command::StopForShutdown(args) => {
@@ -239,7 +239,7 @@ fn run(cli: Cli) -> Result<u8> {
                 .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
-        Command::Client(verb) => client(commands::run(&common, verb)),
+        Command::Client(subcommand) => client(commands::run(&common, subcommand)),
     }
 }
 
@@ -264,11 +264,11 @@ fn node_config(args: &NodeArgs, common: &GlobalArgs) -> Result<Option<config::No
 }
 
 /// Runs a command to completion on this thread.
-fn client(verb: impl Future<Output = Result<u8>>) -> Result<u8> {
+fn client(command: impl Future<Output = Result<u8>>) -> Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let ended = runtime.block_on(verb);
+    let result = runtime.block_on(command);
     // Dropping the runtime would block on an uninterruptible terminal read: `exec -t` would hang
     // after its command exits until a key is pressed.
     runtime.shutdown_background();
-    ended
+    result
 }

@@ -82,7 +82,7 @@ fn status_color(status: &str) -> Option<u8> {
 /// Returns a sort key in which each run of digits is zero-padded, so that numbers sort numerically.
 fn natural_key(text: &str) -> Vec<u8> {
     let runs =
-        text.as_bytes().chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
+        text.as_bytes().chunk_by(|byte, other| byte.is_ascii_digit() == other.is_ascii_digit());
     let padding =
         |run: &[u8]| if run[0].is_ascii_digit() { 20_usize.saturating_sub(run.len()) } else { 0 };
     runs.flat_map(|run| std::iter::repeat_n(b'0', padding(run)).chain(run.iter().copied()))

@@ -72,8 +72,8 @@ pub(crate) fn flag(text: &str) -> Option<bool> {
 /// `1e9`.
 fn number(text: &str) -> Option<f64> {
     let text = text.trim_end();
-    let plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    text.parse::<f64>().ok().filter(|number| plain && number.is_finite())
+    let is_decimal = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    text.parse::<f64>().ok().filter(|number| is_decimal && number.is_finite())
 }
 
 #[cfg(test)]

@@ -101,10 +101,10 @@ impl AppDraft {
     /// cluster. The key includes a file's directories, because other files may have the same base
     /// name.
     pub(crate) fn secret(&mut self, name: &str) -> (String, String) {
-        let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
+        let sanitize = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
         let parts =
             name.split(['/', '\\']).filter(|part| !part.contains(['$', '%', '~', '<', ':']));
-        let parts = parts.map(|part| part.trim_start_matches('.').chars().map(plain).collect());
+        let parts = parts.map(|part| part.trim_start_matches('.').chars().map(sanitize).collect());
         let parts: Vec<String> = parts.filter(|part: &String| !part.is_empty()).collect();
         let key = if parts.is_empty() { "file".into() } else { parts.join("/") };
         let group = if self.group.is_empty() { self.id() } else { self.group.clone() };
@@ -148,7 +148,7 @@ impl AppDraft {
     /// Returns whether two tasks would conflict over a host port, a device or writable files, so
     /// that the old task must stop before a new one starts.
     fn needs_stop_before_start(&self) -> bool {
-        let fixed = self.port_mappings.iter().any(|door| door.host.is_some_and(|port| port != 0));
+        let fixed = self.port_mappings.iter().any(|mapping| mapping.host.is_some_and(|port| port != 0));
         let writes = |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
         let device = self.parameters.iter().any(|(name, _)| name == "device");
         self.host_network || fixed || device || self.volumes.values().any(writes)
@@ -184,8 +184,8 @@ impl AppDraft {
         if self.host_network {
             // List each port number once, with all of its protocols.
             let mut ports: BTreeMap<u16, BTreeSet<&str>> = BTreeMap::new();
-            for door in &self.port_mappings {
-                ports.entry(door.container_port).or_default().insert(door.protocol);
+            for mapping in &self.port_mappings {
+                ports.entry(mapping.container_port).or_default().insert(mapping.protocol);
             }
             let port = |(port, protocols): (u16, BTreeSet<&str>)| {
                 let protocols: Vec<&str> = protocols.into_iter().rev().collect();
@@ -248,21 +248,21 @@ impl Volume {
 
 impl PortMapping {
     fn json(&self) -> Value {
-        let mut door = Map::new();
-        door.insert("containerPort".into(), self.container_port.into());
+        let mut mapping = Map::new();
+        mapping.insert("containerPort".into(), self.container_port.into());
         if let Some(port) = self.host {
-            door.insert("hostPort".into(), port.into());
+            mapping.insert("hostPort".into(), port.into());
         }
         if let Some(port) = self.service {
-            door.insert("servicePort".into(), port.into());
+            mapping.insert("servicePort".into(), port.into());
         }
         if self.protocol != "tcp" {
-            door.insert("protocol".into(), self.protocol.into());
+            mapping.insert("protocol".into(), self.protocol.into());
         }
         if self.cluster {
-            door.insert("labels".into(), json!({ "BRAMBLE_SERVICE": "cluster" }));
+            mapping.insert("labels".into(), json!({ "BRAMBLE_SERVICE": "cluster" }));
         }
-        door.into()
+        mapping.into()
     }
 }
 

@@ -16,42 +16,42 @@ const PORTS_MAX: usize = 500;
 const API_PORT: u16 = 8080;
 
 impl AppDraft {
-    /// Applies the option `name`. `place` is the option as the user wrote it, for use in messages.
+    /// Applies the option `name`. `location` is the option as the user wrote it, for use in messages.
     pub(crate) fn apply_option(
         &mut self,
         name: &str,
         value: &str,
-        place: &str,
+        location: &str,
     ) -> Result<(), TranslateError> {
         match handling(name) {
-            None => return Err(TranslateError::UnknownOption(place.into())),
+            None => return Err(TranslateError::UnknownOption(location.into())),
             Some(Handling::NoOp) => return Ok(()),
             Some(Handling::Unsupported(instead)) => {
                 let value = if value == "true" { "" } else { value };
-                self.notes.add(format!("{place} {value}").trim_end().to_string() + ": " + instead);
+                self.notes.add(format!("{location} {value}").trim_end().to_string() + ": " + instead);
                 return Ok(());
             }
-            Some(Handling::Parameter) => return self.parameter(name, value, place),
+            Some(Handling::Parameter) => return self.parameter(name, value, location),
             Some(Handling::Field) => {}
         }
         match name {
             "name" => self.name = value.trim_start_matches('/').into(),
-            "env" => self.variable(value, place)?,
+            "env" => self.variable(value, location)?,
             "tz" => drop(self.env.insert("TZ".into(), EnvValue::Text(value.into()))),
             "label" => {
                 let (key, value) = value.split_once('=').unwrap_or((value, ""));
                 self.labels.insert(key.into(), value.into());
             }
             "publish" => {
-                let ports = self.ports(ports::published(value), &format!("{place} {value}"))?;
+                let ports = self.ports(ports::published(value), &format!("{location} {value}"))?;
                 self.published.extend(ports);
             }
             "expose" => {
-                let ports = self.ports(ports::exposed(value), &format!("{place} {value}"))?;
+                let ports = self.ports(ports::exposed(value), &format!("{location} {value}"))?;
                 self.exposed.extend(ports);
             }
-            "volume" => self.mount(&Mount::short(value), place)?,
-            "mount" => self.mount(&Mount::long(value), place)?,
+            "volume" => self.mount(&Mount::short(value), location)?,
+            "mount" => self.mount(&Mount::long(value), location)?,
             "link" => {
                 let (other, alias) = value.split_once(':').unwrap_or((value, value));
                 self.links.push((other.into(), alias.into()));
@@ -59,16 +59,16 @@ impl AppDraft {
             "net" | "network" => self.join(value),
             "net-alias" | "network-alias" => self.aliases.push(value.into()),
             "entrypoint" => self.parameters.push(("entrypoint".into(), value.into())),
-            _ => return self.apply_typed_option(name, value, place),
+            _ => return self.apply_typed_option(name, value, location),
         }
         Ok(())
     }
 
-    pub(crate) fn set_image(&mut self, image: &str, place: &str) -> Result<(), TranslateError> {
+    pub(crate) fn set_image(&mut self, image: &str, location: &str) -> Result<(), TranslateError> {
         let image = image.trim();
         let broken = image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
         if broken || image.contains(char::is_whitespace) || image.contains("//") {
-            return Err(TranslateError::at(place, format!("invalid image name {image:?}")));
+            return Err(TranslateError::at(location, format!("invalid image name {image:?}")));
         }
         self.image = image.into();
         Ok(())
@@ -78,10 +78,10 @@ impl AppDraft {
         &mut self,
         name: &str,
         value: &str,
-        place: &str,
+        location: &str,
     ) -> Result<(), TranslateError> {
         let wrong =
-            |form: &str| TranslateError::at(place, format!("invalid value {value:?}: use {form}"));
+            |form: &str| TranslateError::at(location, format!("invalid value {value:?}: use {form}"));
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
@@ -92,7 +92,7 @@ impl AppDraft {
             "memory" => self.mem.limit = Some(size()?),
             "memory-reservation" => self.mem.reserved = Some(size()?),
             "cpus" => self.cpus.limit = Some(cores()?),
-            "cpu-quota" | "cpu-period" => self.quota(name, value, place)?,
+            "cpu-quota" | "cpu-period" => self.quota(name, value, location)?,
             "stop-timeout" => self.kill_grace = Some(time()?),
             "health-interval" => self.health.interval = Some(time()?),
             "health-timeout" => self.health.timeout = Some(time()?),
@@ -106,7 +106,7 @@ impl AppDraft {
             }
             "pull" => self.pull = value == "always",
             "restart" if value == "no" || value.starts_with("on-failure") => {
-                self.notes.list(Topic::OneOff, format!("{place} {value}"));
+                self.notes.list(Topic::OneOff, format!("{location} {value}"));
             }
             "restart" => {}
             _ => self.switch(name, flag(value).ok_or_else(|| wrong("true or false"))?),
@@ -134,10 +134,10 @@ impl AppDraft {
     }
 
     /// Sets `NAME=VALUE`. A bare name refers to the author's shell, so it is reported as unset.
-    fn variable(&mut self, text: &str, place: &str) -> Result<(), TranslateError> {
+    fn variable(&mut self, text: &str, location: &str) -> Result<(), TranslateError> {
         match text.split_once('=') {
             Some(("", _)) => {
-                return Err(TranslateError::at(place, format!("{text:?} has no name")));
+                return Err(TranslateError::at(location, format!("{text:?} has no name")));
             }
             Some((name, value)) => {
                 self.env.insert(name.into(), EnvValue::Text(value.into()));
@@ -150,21 +150,21 @@ impl AppDraft {
     fn ports(
         &mut self,
         read: Result<Vec<Port>, PortError>,
-        place: &str,
+        location: &str,
     ) -> Result<Vec<Port>, TranslateError> {
         match read {
             Ok(ports) => {
                 if ports.iter().any(|port| port.host == API_PORT) {
-                    self.notes.list(Topic::ApiPortConflict, place);
+                    self.notes.list(Topic::ApiPortConflict, location);
                 }
                 match self.published.len() + self.exposed.len() > PORTS_MAX {
-                    true => Err(TranslateError::at(place, format!("more than {PORTS_MAX} ports"))),
+                    true => Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports"))),
                     false => Ok(ports),
                 }
             }
-            Err(PortError::Invalid(problem)) => Err(TranslateError::at(place, problem)),
+            Err(PortError::Invalid(problem)) => Err(TranslateError::at(location, problem)),
             Err(PortError::Unsupported(reason)) => {
-                self.notes.add(format!("{place}: ignored: {reason}"));
+                self.notes.add(format!("{location}: ignored: {reason}"));
                 Ok(Vec::new())
             }
         }
@@ -173,10 +173,10 @@ impl AppDraft {
     /// Handles `--network`, whose value is a network name or `name=NAME,alias=OTHER`.
     fn join(&mut self, value: &str) {
         let mut name = value;
-        for (key, given) in value.split(',').filter_map(|part| part.split_once('=')) {
+        for (key, setting) in value.split(',').filter_map(|part| part.split_once('=')) {
             match key {
-                "name" => name = given,
-                "alias" => self.aliases.push(given.into()),
+                "name" => name = setting,
+                "alias" => self.aliases.push(setting.into()),
                 _ => {}
             }
         }
@@ -202,10 +202,10 @@ impl AppDraft {
     }
 
     /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
-    fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), TranslateError> {
+    fn quota(&mut self, name: &str, value: &str, location: &str) -> Result<(), TranslateError> {
         let number = value.trim().parse::<i64>();
         let number =
-            number.map_err(|_| TranslateError::at(place, format!("invalid number {value:?}")))?;
+            number.map_err(|_| TranslateError::at(location, format!("invalid number {value:?}")))?;
         match name {
             "cpu-quota" if number > 0 => self.quota = Some(number as f64),
             "cpu-period" if number > 0 => self.period = Some(number as f64),

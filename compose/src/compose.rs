@@ -47,12 +47,12 @@ pub(crate) fn translate(
     let mut drafts: Vec<AppDraft> = Vec::new();
     let mut bytes = 0;
     for (name, service) in services.iter().filter(|(name, _)| file.services.contains(name)) {
-        let whole = extended(services, name, service, &mut notes)?;
-        bytes += whole.bytes();
+        let merged = extended(services, name, service, &mut notes)?;
+        bytes += merged.bytes();
         if bytes > BYTES_MAX {
             return Err(TranslateError::at("services", "too large after resolving `extends`"));
         }
-        let draft = service::draft(name, &whole, &file);
+        let draft = service::draft(name, &merged, &file);
         let draft = draft.map_err(|error| explained(error, &variables.unset))?;
         if let Some(other) = drafts.iter().find(|other| other.id() == draft.id()) {
             let problem = format!("{} would have the same id: rename one of them", other.name);
@@ -66,10 +66,10 @@ pub(crate) fn translate(
 /// Adds unset variables to an image name error, because they are the usual cause.
 fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError {
     match error {
-        TranslateError::At { place, problem } if place.ends_with(".image") && !unset.is_empty() => {
+        TranslateError::At { place: location, problem } if location.ends_with(".image") && !unset.is_empty() => {
             let names: Vec<&str> = unset.iter().map(String::as_str).collect();
             let problem = format!("{problem}. These variables are not set: {}", names.join(", "));
-            TranslateError::At { place, problem }
+            TranslateError::At { place: location, problem }
         }
         error => error,
     }
@@ -128,12 +128,12 @@ fn active(
     variable: &dyn Fn(&str) -> Option<String>,
     notes: &mut Notes,
 ) -> Result<BTreeSet<String>, TranslateError> {
-    let wanted = variable("COMPOSE_PROFILES").unwrap_or_default();
-    let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
+    let enabled = variable("COMPOSE_PROFILES").unwrap_or_default();
+    let enabled: Vec<&str> = enabled.split(',').map(str::trim).collect();
     let mut active = BTreeSet::new();
     for (name, service) in services.iter().filter(|(name, _)| !name.starts_with("x-")) {
         let profiles = service.get("profiles").map(Node::texts).unwrap_or_default();
-        let is_wanted = |profile: &&str| wanted.contains(profile) || wanted.contains(&"*");
+        let is_wanted = |profile: &&str| enabled.contains(profile) || enabled.contains(&"*");
         if profiles.is_empty() || profiles.iter().any(is_wanted) {
             active.insert(name.clone());
         } else {

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 pub fn parse_env_file(text: &str) -> BTreeMap<String, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let pairs = lines.filter_map(|line| line.trim_start_matches("export ").split_once('='));
-    let plain = |value: &str| {
+    let unquote = |value: &str| {
         let quoted = ['"', '\'']
             .into_iter()
             .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
         quoted.unwrap_or(value).to_string()
     };
-    pairs.map(|(name, value)| (name.trim().to_string(), plain(value.trim()))).collect()
+    pairs.map(|(name, value)| (name.trim().to_string(), unquote(value.trim()))).collect()
 }
 
 #[cfg(test)]

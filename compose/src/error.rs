@@ -25,8 +25,8 @@ pub enum TranslateError {
 }
 
 impl TranslateError {
-    pub(crate) fn at(place: &str, problem: impl Into<String>) -> TranslateError {
-        TranslateError::At { place: place.into(), problem: problem.into() }
+    pub(crate) fn at(location: &str, problem: impl Into<String>) -> TranslateError {
+        TranslateError::At { place: location.into(), problem: problem.into() }
     }
 }
 

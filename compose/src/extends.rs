@@ -16,38 +16,38 @@ pub(crate) fn extended(
     service: &Node,
     notes: &mut Notes,
 ) -> Result<Node, TranslateError> {
-    let mut whole = service.clone();
+    let mut merged = service.clone();
     let mut next = service.get("extends");
     let mut count = 0;
     while let Some(extends) = next {
-        let place = format!("services.{name}.extends");
+        let location = format!("services.{name}.extends");
         if extends.get("file").is_some() {
-            notes.list(Topic::ExternalFiles, place);
+            notes.list(Topic::ExternalFiles, location);
             break;
         }
         let other = extends.text().or_else(|| extends.get("service")?.text());
-        let other = other.ok_or_else(|| TranslateError::at(&place, "missing service name"))?;
-        let base = services.iter().find(|(known, _)| known == other).map(|(_, base)| base);
+        let other = other.ok_or_else(|| TranslateError::at(&location, "missing service name"))?;
+        let base = services.iter().find(|(service_name, _)| service_name == other).map(|(_, base)| base);
         let base =
-            base.ok_or_else(|| TranslateError::at(&place, format!("unknown service {other}")))?;
-        whole = merge(base.clone(), whole);
+            base.ok_or_else(|| TranslateError::at(&location, format!("unknown service {other}")))?;
+        merged = merge(base.clone(), merged);
         next = base.get("extends");
         count += 1;
         if count > CHAIN_MAX {
-            return Err(TranslateError::at(&place, "circular or too deeply nested `extends`"));
+            return Err(TranslateError::at(&location, "circular or too deeply nested `extends`"));
         }
     }
-    Ok(whole)
+    Ok(merged)
 }
 
-/// Merges `own` over `base`: mappings by key, lists by concatenation.
-fn merge(base: Node, own: Node) -> Node {
-    let line = own.line;
-    let value = match (base.value, own.value) {
+/// Merges `overrides` over `base`: mappings by key, lists by concatenation.
+fn merge(base: Node, overrides: Node) -> Node {
+    let line = overrides.line;
+    let value = match (base.value, overrides.value) {
         (Value::Mapping(mut entries), Value::Mapping(more)) => {
             for (name, value) in more {
-                let known = entries.iter().position(|(known, _)| *known == name);
-                let value = match known.map(|at| entries.remove(at).1) {
+                let existing = entries.iter().position(|(existing, _)| *existing == name);
+                let value = match existing.map(|at| entries.remove(at).1) {
                     Some(base) if !REPLACED.contains(&name.as_str()) => merge(base, value),
                     _ => value,
                 };
@@ -68,7 +68,7 @@ fn merge(base: Node, own: Node) -> Node {
             Value::List(items)
         }
         (base, Value::Null) => base,
-        (_, own) => own,
+        (_, overrides) => overrides,
     };
     Node { line, value }
 }

@@ -48,8 +48,8 @@ impl Health {
 
 /// Joins arguments into a shell command line, quoting them as needed.
 pub(crate) fn line(words: &[String]) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=@%+,".contains(c);
-    let quoted = |word: &String| match !word.is_empty() && word.chars().all(plain) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-./:=@%+,".contains(c);
+    let quoted = |word: &String| match !word.is_empty() && word.chars().all(is_safe) {
         true => word.clone(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
     };

@@ -12,9 +12,9 @@ use crate::yaml::{Node, Value};
 const SECRETS: &str = "/run/secrets";
 
 impl AppDraft {
-    pub(crate) fn port(&mut self, port: &Node, place: &str) -> Result<(), TranslateError> {
+    pub(crate) fn port(&mut self, port: &Node, location: &str) -> Result<(), TranslateError> {
         if port.mapping().is_none() {
-            return self.apply_option("publish", text(port, place)?, place);
+            return self.apply_option("publish", text(port, location)?, location);
         }
         let get = |key: &str| port.get(key).and_then(Node::text).unwrap_or_default();
         let outside = match (get("host_ip"), get("published")) {
@@ -24,27 +24,27 @@ impl AppDraft {
             (address, published) => format!("{address}:{published}:"),
         };
         let protocol = port.get("protocol").and_then(Node::text).unwrap_or("tcp");
-        self.apply_option("publish", &format!("{outside}{}/{protocol}", get("target")), place)
+        self.apply_option("publish", &format!("{outside}{}/{protocol}", get("target")), location)
     }
 
-    pub(crate) fn device(&mut self, device: &Node, place: &str) -> Result<(), TranslateError> {
+    pub(crate) fn device(&mut self, device: &Node, location: &str) -> Result<(), TranslateError> {
         if device.mapping().is_none() {
-            return self.apply_option("device", text(device, place)?, place);
+            return self.apply_option("device", text(device, location)?, location);
         }
         let get = |key: &str| device.get(key).and_then(Node::text);
         let parts = [get("source"), get("target"), get("permissions")];
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
-        self.apply_option("device", &parts.join(":"), place)
+        self.apply_option("device", &parts.join(":"), location)
     }
 
     pub(crate) fn volume(
         &mut self,
         volume: &Node,
-        place: &str,
+        location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
         let mut mount = match volume.mapping() {
-            None => Mount::short(text(volume, place)?),
+            None => Mount::short(text(volume, location)?),
             Some(_) => long_mount(volume),
         };
         // A named volume may be a bind mount of a host directory.
@@ -55,25 +55,25 @@ impl AppDraft {
                 mount.source = device.into();
             } else {
                 self.notes.add(format!(
-                    "{place}: bramble does not mount {device}. Mount it on the host and use \
+                    "{location}: bramble does not mount {device}. Mount it on the host and use \
                      that directory as hostPath"
                 ));
             }
         }
-        self.mount(&mount, place)
+        self.mount(&mount, location)
     }
 
     /// Translates `secrets` and `configs` into files stored as cluster secrets.
     pub(crate) fn secret_file(
         &mut self,
         kind: &str,
-        given: &Node,
-        place: &str,
+        reference: &Node,
+        location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
-        let get = |key: &str| given.get(key).and_then(Node::text);
-        let source = given.text().or_else(|| get("source"));
-        let source = source.ok_or_else(|| TranslateError::at(place, "missing source"))?;
+        let get = |key: &str| reference.get(key).and_then(Node::text);
+        let source = reference.text().or_else(|| get("source"));
+        let source = source.ok_or_else(|| TranslateError::at(location, "missing source"))?;
         let usual =
             if kind == "secrets" { format!("{SECRETS}/{source}") } else { format!("/{source}") };
         let target = match get("target") {
@@ -107,16 +107,16 @@ impl AppDraft {
                 EnvValue::Text(path) => path.as_str(),
                 EnvValue::Secret(_) => "",
             };
-            let plain = name.strip_suffix("_FILE").or_else(|| name.strip_prefix("FILE__"));
-            let plain = plain.map(|plain| plain.trim_end_matches('_'));
-            let (name, setting) = match (plain, self.volumes.get(path)) {
-                (Some(plain), Some(Volume::Secret(key))) if !plain.is_empty() => {
+            let base_name = name.strip_suffix("_FILE").or_else(|| name.strip_prefix("FILE__"));
+            let base_name = base_name.map(|base_name| base_name.trim_end_matches('_'));
+            let (name, setting) = match (base_name, self.volumes.get(path)) {
+                (Some(base_name), Some(Volume::Secret(key))) if !base_name.is_empty() => {
                     self.notes.add(format!(
-                        "{name} of {}: replaced by {plain}, set to the secret's value. \
+                        "{name} of {}: replaced by {base_name}, set to the secret's value. \
                          Store the secret without a trailing newline",
                         self.name
                     ));
-                    (plain.to_string(), EnvValue::Secret(key.clone()))
+                    (base_name.to_string(), EnvValue::Secret(key.clone()))
                 }
                 _ => (name, setting),
             };
@@ -137,9 +137,9 @@ fn long_mount(volume: &Node) -> Mount {
     }
 }
 
-pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, TranslateError> {
+pub(crate) fn text<'a>(node: &'a Node, location: &str) -> Result<&'a str, TranslateError> {
     node.text().ok_or_else(|| {
-        TranslateError::at(place, format!("expected a string, found {}", node.kind()))
+        TranslateError::at(location, format!("expected a string, found {}", node.kind()))
     })
 }
 
@@ -147,24 +147,24 @@ pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, Translate
 /// `NAME` if the entry has no value.
 pub(crate) fn pairs(
     node: &Node,
-    place: &str,
+    location: &str,
     separator: &str,
 ) -> Result<Vec<String>, TranslateError> {
     let mut pairs = Vec::new();
     match &node.value {
         Value::List(items) => {
             for item in items {
-                pairs.push(text(item, place)?.to_string());
+                pairs.push(text(item, location)?.to_string());
             }
         }
         Value::Mapping(entries) => {
             for (name, value) in entries {
-                pair(name, value, &format!("{place}.{name}"), separator, &mut pairs)?;
+                pair(name, value, &format!("{location}.{name}"), separator, &mut pairs)?;
             }
         }
         _ => {
             let problem = format!("expected a mapping or a list, found {}", node.kind());
-            return Err(TranslateError::at(place, problem));
+            return Err(TranslateError::at(location, problem));
         }
     }
     Ok(pairs)
@@ -173,7 +173,7 @@ pub(crate) fn pairs(
 fn pair(
     name: &str,
     value: &Node,
-    place: &str,
+    location: &str,
     separator: &str,
     pairs: &mut Vec<String>,
 ) -> Result<(), TranslateError> {
@@ -182,7 +182,7 @@ fn pair(
         // An `extra_hosts` entry with several addresses.
         Value::List(items) => {
             for item in items {
-                pairs.push(format!("{name}{separator}{}", text(item, place)?));
+                pairs.push(format!("{name}{separator}{}", text(item, location)?));
             }
         }
         // A `ulimits` entry with soft and hard limits.
@@ -190,7 +190,7 @@ fn pair(
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));
             let (soft, hard) =
-                limits.ok_or_else(|| TranslateError::at(place, "expected `soft` and `hard`"))?;
+                limits.ok_or_else(|| TranslateError::at(location, "expected `soft` and `hard`"))?;
             pairs.push(format!("{name}{separator}{soft}:{hard}"));
         }
         Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),

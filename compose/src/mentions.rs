@@ -71,8 +71,8 @@ impl AppDraft {
             EnvValue::Text(text) => Some(text),
             EnvValue::Secret(_) => None,
         });
-        let words = self.entrypoint.iter().chain(&self.args).chain(self.labels.values());
-        settings.chain(words).map(String::as_str)
+        let args = self.entrypoint.iter().chain(&self.args).chain(self.labels.values());
+        settings.chain(args).map(String::as_str)
     }
 
     /// Returns the words in the settings that could be names of other containers.

@@ -206,7 +206,7 @@ const SHORT: [(char, &str); 15] = [
 
 /// Returns how an option is translated, or `None` if the option is unknown.
 pub(crate) fn handling(name: &str) -> Option<Handling> {
-    let instead = UNSUPPORTED.iter().find(|(known, _)| *known == name);
+    let instead = UNSUPPORTED.iter().find(|(option, _)| *option == name);
     match name {
         _ if FIELDS.contains(&name) => Some(Handling::Field),
         _ if PARAMETERS.contains(&name) => Some(Handling::Parameter),

@@ -33,17 +33,17 @@ impl AppDraft {
         &mut self,
         name: &str,
         value: &str,
-        place: &str,
+        location: &str,
     ) -> Result<(), TranslateError> {
         let value = value.trim();
         if is_default_value(name, value) {
             return Ok(());
         }
         if let Some(problem) = format_error(name, value) {
-            return Err(TranslateError::at(place, format!("invalid value {value:?}: {problem}")));
+            return Err(TranslateError::at(location, format!("invalid value {value:?}: {problem}")));
         }
         if let Some(reason) = unsupported_reason(name, value) {
-            self.notes.add(format!("{place} {value}: ignored: {reason}"));
+            self.notes.add(format!("{location} {value}: ignored: {reason}"));
             return Ok(());
         }
         self.permission(name, value);
@@ -55,15 +55,15 @@ impl AppDraft {
         };
         // If a single-valued option is repeated, the last value wins.
         if !is_list(name) {
-            self.parameters.retain(|(known, _)| known != name);
+            self.parameters.retain(|(key, _)| key != name);
         }
         if self.parameters.len() > PARAMETERS_MAX {
             let problem = format!("an app has at most {PARAMETERS_MAX} such options");
-            return Err(TranslateError::at(place, problem));
+            return Err(TranslateError::at(location, problem));
         }
-        let given = (name.to_string(), value);
-        if !self.parameters.contains(&given) {
-            self.parameters.push(given);
+        let parameter = (name.to_string(), value);
+        if !self.parameters.contains(&parameter) {
+            self.parameters.push(parameter);
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ fn format_error(name: &str, value: &str) -> Option<&'static str> {
 fn unsupported_reason(name: &str, value: &str) -> Option<&'static str> {
     let (fits, reason) = match name {
         "sysctl" => (
-            NAMESPACED_SYSCTLS.iter().any(|own| value.starts_with(own)),
+            NAMESPACED_SYSCTLS.iter().any(|prefix| value.starts_with(prefix)),
             "this sysctl affects the whole host; set it there with `sysctl -w`",
         ),
         "oom-score-adj" => (!value.starts_with('-'), "bramble allows 0 to 1000"),

@@ -65,7 +65,7 @@ impl AppDraft {
     /// to 80, like nginx-proxy. Adds a public mapping if only a cluster-internal one exists.
     fn public_mapping_index(&mut self, port: Option<u16>) -> usize {
         let inside = port
-            .or(self.port_mappings.first().map(|door| door.container_port))
+            .or(self.port_mappings.first().map(|mapping| mapping.container_port))
             .unwrap_or_else(|| {
                 self.notes.add(format!(
                     "{}: no port is known for its hostname, so requests go to container port \
@@ -74,8 +74,8 @@ impl AppDraft {
                 ));
                 80
             });
-        let open = |door: &PortMapping| {
-            door.container_port == inside && door.protocol == "tcp" && !door.cluster
+        let open = |mapping: &PortMapping| {
+            mapping.container_port == inside && mapping.protocol == "tcp" && !mapping.cluster
         };
         if let Some(at) = self.port_mappings.iter().position(open) {
             return at;

@@ -61,9 +61,9 @@ pub(crate) fn words(words: &[String]) -> Result<Translation, TranslateError> {
 pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let read: Vec<Word> = words.iter().map(word).collect();
-    let mut given = Vec::new();
+    let mut parsed = Vec::new();
     let rest = options(&read, &mut |option| {
-        given.push((option.name, option.value));
+        parsed.push((option.name, option.value));
         Ok(())
     })?;
     let mut words = words.to_vec();
@@ -71,7 +71,7 @@ pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
     if words.get(after).is_some_and(|word| word == "--") {
         words.remove(after);
     }
-    Ok(RunWords { options: given, words })
+    Ok(RunWords { options: parsed, words })
 }
 
 /// Returns whether a text starts with Docker commands, one of which is `run`.
@@ -254,9 +254,9 @@ fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, TranslateError> {
 }
 
 fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
-    let mut given = Vec::new();
+    let mut parsed = Vec::new();
     let rest = options(words, &mut |option| {
-        given.push(option);
+        parsed.push(option);
         Ok(())
     })?;
     let (image, args) = rest.split_first().ok_or(TranslateError::NoImage)?;
@@ -265,10 +265,10 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
         return Err(TranslateError::at(&image.text, problem));
     }
     // Determine the name first, because notes about other options refer to it.
-    let named = given.iter().rfind(|option| {
+    let name_option = parsed.iter().rfind(|option| {
         option.name == "name" && option.placeholder.is_none() && !option.value.is_empty()
     });
-    let name = named.map_or(ids::of_image(&image.text), |option| &option.value);
+    let name = name_option.map_or(ids::of_image(&image.text), |option| &option.value);
     // Docker names cannot contain `/`, so anything before it is the group.
     let (group, name) = name.trim_matches('/').rsplit_once('/').unwrap_or(("", name));
     let group: String = group
@@ -277,10 +277,10 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
         .fold(String::new(), |group, part| format!("{group}/{}", ids::part(part)));
     let mut draft = AppDraft { name: name.into(), group, ..AppDraft::default() };
     draft.set_image(&image.text, "the image")?;
-    for option in given.iter().filter(|option| option.name != "name") {
+    for option in parsed.iter().filter(|option| option.name != "name") {
         draft.apply_parsed(option)?;
     }
-    draft.note_foreground_options(&given);
+    draft.note_foreground_options(&parsed);
     if let Some(open) = args.iter().find_map(|word| word.placeholder.as_ref()) {
         draft.notes.add(format!("{open} in the command: replace it with its value"));
     }
@@ -290,21 +290,21 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
 
 impl AppDraft {
     fn apply_parsed(&mut self, option: &ParsedOption) -> Result<(), TranslateError> {
-        let place = format!("--{}", option.name);
+        let location = format!("--{}", option.name);
         let is_path = ["volume", "mount"].contains(&option.name.as_str());
         match &option.placeholder {
             Some(open) if !is_path => {
                 let text = &option.value;
-                self.notes.add(format!("{place} {text}: ignored: replace {open} with its value"));
+                self.notes.add(format!("{location} {text}: ignored: replace {open} with its value"));
                 Ok(())
             }
-            _ => self.apply_option(&option.name, &option.value, &place),
+            _ => self.apply_option(&option.name, &option.value, &location),
         }
     }
 
     /// Adds notes for foreground containers, which behave differently as apps.
-    fn note_foreground_options(&mut self, given: &[ParsedOption]) {
-        let has = |name: &str| given.iter().any(|o| o.name == name && o.value == "true");
+    fn note_foreground_options(&mut self, parsed: &[ParsedOption]) {
+        let has = |name: &str| parsed.iter().any(|o| o.name == name && o.value == "true");
         if has("detach") {
             return;
         }

@@ -40,11 +40,11 @@ pub(crate) fn draft(
     service: &Node,
     file: &ComposeFile<'_>,
 ) -> Result<AppDraft, TranslateError> {
-    let place = format!("services.{name}");
+    let location = format!("services.{name}");
     let Some(entries) = service.mapping() else {
         let problem =
             format!("expected a mapping with keys such as `image: ...`, found {}", service.kind());
-        return Err(TranslateError::at(&place, problem));
+        return Err(TranslateError::at(&location, problem));
     };
     let mut draft =
         AppDraft { name: name.into(), group: file.group.clone(), ..AppDraft::default() };
@@ -52,7 +52,7 @@ pub(crate) fn draft(
         if key.starts_with("x-") || value.value == Value::Null {
             continue;
         }
-        draft.key(key, value, &format!("{place}.{key}"), file)?;
+        draft.key(key, value, &format!("{location}.{key}"), file)?;
     }
     if draft.image.is_empty() {
         let from_file = service.get("extends").is_some_and(|extends| extends.get("file").is_some());
@@ -63,11 +63,11 @@ pub(crate) fn draft(
             }
             false => "missing image",
         };
-        return Err(TranslateError::at(&place, problem));
+        return Err(TranslateError::at(&location, problem));
     }
     let empty = ("entrypoint".to_string(), String::new());
     if draft.args.is_empty() && draft.parameters.contains(&empty) {
-        return Err(TranslateError::at(&place, "an empty entrypoint needs a command"));
+        return Err(TranslateError::at(&location, "an empty entrypoint needs a command"));
     }
     // Compose also treats linked services as dependencies.
     for (other, _) in &draft.links {
@@ -85,77 +85,77 @@ impl AppDraft {
         &mut self,
         key: &str,
         value: &Node,
-        place: &str,
+        location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
         match key {
-            "image" => self.set_image(text(value, place)?, place),
-            "build" => self.built(place, file),
+            "image" => self.set_image(text(value, location)?, location),
+            "build" => self.built(location, file),
             "container_name" => {
-                self.aliases.push(text(value, place)?.into());
+                self.aliases.push(text(value, location)?.into());
                 Ok(())
             }
             "command" => {
-                self.args = self.command(value, place)?;
+                self.args = self.command(value, location)?;
                 Ok(())
             }
-            "entrypoint" => self.entrypoint(value, place),
-            "environment" => self.environment(value, place, file),
+            "entrypoint" => self.entrypoint(value, location),
+            "environment" => self.environment(value, location, file),
             "labels" => {
-                let pairs = pairs(value, place, "=")?;
-                pairs.iter().try_for_each(|pair| self.apply_option("label", pair, place))
+                let pairs = pairs(value, location, "=")?;
+                pairs.iter().try_for_each(|pair| self.apply_option("label", pair, location))
             }
             "env_file" | "label_file" => {
-                self.notes.list(Topic::ExternalFiles, place);
+                self.notes.list(Topic::ExternalFiles, location);
                 Ok(())
             }
-            "ports" => self.listed(value, place, |draft, port| draft.port(port, place)),
+            "ports" => self.listed(value, location, |draft, port| draft.port(port, location)),
             "volumes" => {
-                self.listed(value, place, |draft, volume| draft.volume(volume, place, file))
+                self.listed(value, location, |draft, volume| draft.volume(volume, location, file))
             }
-            "devices" => self.listed(value, place, |draft, device| draft.device(device, place)),
+            "devices" => self.listed(value, location, |draft, device| draft.device(device, location)),
             "secrets" | "configs" => {
-                self.listed(value, place, |draft, given| draft.secret_file(key, given, place, file))
+                self.listed(value, location, |draft, reference| draft.secret_file(key, reference, location, file))
             }
             "networks" => {
                 self.add_network_aliases(value);
                 Ok(())
             }
-            "depends_on" => self.depends_on(value, place, file),
-            "extra_hosts" | "sysctls" | "ulimits" => self.pairs_of(key, value, place),
-            "healthcheck" => self.healthcheck(value, place),
-            "deploy" => self.deploy(value, place),
-            "scale" => self.set_replicas(text(value, place)?, place),
+            "depends_on" => self.depends_on(value, location, file),
+            "extra_hosts" | "sysctls" | "ulimits" => self.pairs_of(key, value, location),
+            "healthcheck" => self.healthcheck(value, location),
+            "deploy" => self.deploy(value, location),
+            "scale" => self.set_replicas(text(value, location)?, location),
             "post_start" | "pre_stop" => {
                 self.notes.add(format!(
-                    "{place}: lifecycle hooks are not supported: ignored. Run the commands from \
+                    "{location}: lifecycle hooks are not supported: ignored. Run the commands from \
                      the container's entrypoint"
                 ));
                 Ok(())
             }
             _ if IGNORED_KEYS.contains(&key) => Ok(()),
-            _ => self.option(key, value, place),
+            _ => self.option(key, value, location),
         }
     }
 
     /// Applies a key that maps directly to a `docker run` option. The value may be a scalar or a
     /// list.
-    fn option(&mut self, key: &str, value: &Node, place: &str) -> Result<(), TranslateError> {
-        let renamed = RENAMED.iter().find(|(known, _)| *known == key);
+    fn option(&mut self, key: &str, value: &Node, location: &str) -> Result<(), TranslateError> {
+        let renamed = RENAMED.iter().find(|(compose_key, _)| *compose_key == key);
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
         match handling(&option) {
             None => {
-                self.notes.add(format!("{place}: unknown Compose key: ignored"));
+                self.notes.add(format!("{location}: unknown Compose key: ignored"));
                 Ok(())
             }
             Some(Handling::NoOp | Handling::Unsupported(_)) => {
-                self.apply_option(&option, "", place)
+                self.apply_option(&option, "", location)
             }
             Some(_) => match &value.value {
                 Value::List(items) => items
                     .iter()
-                    .try_for_each(|item| self.apply_option(&option, text(item, place)?, place)),
-                _ => self.apply_option(&option, text(value, place)?, place),
+                    .try_for_each(|item| self.apply_option(&option, text(item, location)?, location)),
+                _ => self.apply_option(&option, text(value, location)?, location),
             },
         }
     }
@@ -164,24 +164,24 @@ impl AppDraft {
     fn listed(
         &mut self,
         value: &Node,
-        place: &str,
+        location: &str,
         take: impl Fn(&mut AppDraft, &Node) -> Result<(), TranslateError>,
     ) -> Result<(), TranslateError> {
         let Value::List(items) = &value.value else {
             let problem =
                 format!("expected a list (lines that start with `- `), found {}", value.kind());
-            return Err(TranslateError::at(place, problem));
+            return Err(TranslateError::at(location, problem));
         };
         items.iter().try_for_each(|item| take(self, item))
     }
 
     /// Handles `build`, using the image name that Compose would generate.
-    fn built(&mut self, place: &str, file: &ComposeFile<'_>) -> Result<(), TranslateError> {
+    fn built(&mut self, location: &str, file: &ComposeFile<'_>) -> Result<(), TranslateError> {
         if self.image.is_empty() {
             self.image = format!("{}-{}", file.group.trim_start_matches('/'), self.name);
         }
         self.notes.add(format!(
-            "{place}: bramble does not build images. Run `docker compose build`, then \
+            "{location}: bramble does not build images. Run `docker compose build`, then \
              `docker save {} | sudo bramble load -`",
             self.image
         ));
@@ -189,22 +189,22 @@ impl AppDraft {
     }
 
     /// Returns the arguments of a command. The command is not run through a shell.
-    fn command(&mut self, value: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
-        let Value::Text(line) = &value.value else { return strings(value, place) };
+    fn command(&mut self, value: &Node, location: &str) -> Result<Vec<String>, TranslateError> {
+        let Value::Text(line) = &value.value else { return strings(value, location) };
         let (words, cut) =
-            words::split(line).map_err(|error| TranslateError::at(place, error.to_string()))?;
+            words::split(line).map_err(|error| TranslateError::at(location, error.to_string()))?;
         if cut {
             self.notes.add(format!(
-                "{place}: the text after {words:?} requires a shell. Use [\"sh\", \"-c\", \
+                "{location}: the text after {words:?} requires a shell. Use [\"sh\", \"-c\", \
                  \"...\"]"
             ));
         }
         Ok(words)
     }
 
-    fn entrypoint(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
-        let mut words = self.command(value, place)?.into_iter();
-        self.apply_option("entrypoint", &words.next().unwrap_or_default(), place)?;
+    fn entrypoint(&mut self, value: &Node, location: &str) -> Result<(), TranslateError> {
+        let mut words = self.command(value, location)?.into_iter();
+        self.apply_option("entrypoint", &words.next().unwrap_or_default(), location)?;
         self.entrypoint = words.collect();
         Ok(())
     }
@@ -212,32 +212,32 @@ impl AppDraft {
     fn environment(
         &mut self,
         value: &Node,
-        place: &str,
+        location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
-        for pair in pairs(value, place, "=")? {
-            let known = if pair.contains('=') { None } else { (file.variable)(&pair) };
-            let pair = known.map_or(pair.clone(), |value| format!("{pair}={value}"));
-            self.apply_option("env", &pair, place)?;
+        for pair in pairs(value, location, "=")? {
+            let inherited = if pair.contains('=') { None } else { (file.variable)(&pair) };
+            let pair = inherited.map_or(pair.clone(), |value| format!("{pair}={value}"));
+            self.apply_option("env", &pair, location)?;
         }
         Ok(())
     }
 
-    fn pairs_of(&mut self, key: &str, value: &Node, place: &str) -> Result<(), TranslateError> {
+    fn pairs_of(&mut self, key: &str, value: &Node, location: &str) -> Result<(), TranslateError> {
         let (option, separator) = match key {
             "extra_hosts" => ("add-host", ":"),
             "sysctls" => ("sysctl", "="),
             _ => ("ulimit", "="),
         };
-        pairs(value, place, separator)?
+        pairs(value, location, separator)?
             .iter()
-            .try_for_each(|pair| self.apply_option(option, pair, place))
+            .try_for_each(|pair| self.apply_option(option, pair, location))
     }
 
     /// Adds the service's aliases from all of its networks.
     fn add_network_aliases(&mut self, value: &Node) {
-        let named = value.mapping().unwrap_or_default();
-        for aliases in named.iter().filter_map(|(_, network)| network.get("aliases")) {
+        let networks = value.mapping().unwrap_or_default();
+        for aliases in networks.iter().filter_map(|(_, network)| network.get("aliases")) {
             self.aliases.extend(aliases.texts().into_iter().map(str::to_string));
         }
     }
@@ -245,26 +245,26 @@ impl AppDraft {
     fn depends_on(
         &mut self,
         value: &Node,
-        place: &str,
+        location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
         let table = value.mapping().unwrap_or_default();
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
             if file.shared("services", name).is_none() {
-                return Err(TranslateError::at(place, format!("unknown service {name}")));
+                return Err(TranslateError::at(location, format!("unknown service {name}")));
             }
             // Skip a dependency with an inactive profile, which Compose does not start either.
             if !file.services.contains(name) {
                 continue;
             }
-            let ends = value.get(name).and_then(|how| how.get("condition")?.text());
-            if ends == Some("service_completed_successfully") {
+            let condition = value.get(name).and_then(|how| how.get("condition")?.text());
+            if condition == Some("service_completed_successfully") {
                 self.notes.list(Topic::OneOff, format!("services.{name}"));
             }
             let id = id(&file.group, name);
             if id == self.id() {
-                return Err(TranslateError::at(place, "a service cannot depend on itself"));
+                return Err(TranslateError::at(location, "a service cannot depend on itself"));
             }
             if !self.dependencies.contains(&id) {
                 self.dependencies.push(id);
@@ -273,16 +273,16 @@ impl AppDraft {
         Ok(())
     }
 
-    fn healthcheck(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
+    fn healthcheck(&mut self, value: &Node, location: &str) -> Result<(), TranslateError> {
         for (key, value) in value.mapping().unwrap_or_default() {
-            let place = format!("{place}.{key}");
+            let location = format!("{location}.{key}");
             match key.as_str() {
-                "test" => self.test(value, &place)?,
+                "test" => self.test(value, &location)?,
                 "interval" | "timeout" | "retries" | "start_period" => {
                     let option = format!("health-{}", key.replace('_', "-"));
-                    self.apply_option(&option, text(value, &place)?, &place)?;
+                    self.apply_option(&option, text(value, &location)?, &location)?;
                 }
-                "disable" if flag(text(value, &place)?) == Some(true) => {
+                "disable" if flag(text(value, &location)?) == Some(true) => {
                     self.health.command = None;
                     return Ok(());
                 }
@@ -292,52 +292,52 @@ impl AppDraft {
         Ok(())
     }
 
-    fn test(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
+    fn test(&mut self, value: &Node, location: &str) -> Result<(), TranslateError> {
         let line = match &value.value {
             Value::Text(line) => line.clone(),
             _ => {
-                let words = strings(value, place)?;
+                let words = strings(value, location)?;
                 match words.split_first() {
                     Some((kind, _)) if kind == "NONE" => return Ok(()),
                     Some((kind, rest)) if kind == "CMD-SHELL" => rest.join(" "),
                     Some((kind, rest)) if kind == "CMD" => health::line(rest),
                     _ => {
                         return Err(TranslateError::at(
-                            place,
+                            location,
                             "the list must start with CMD or CMD-SHELL",
                         ));
                     }
                 }
             }
         };
-        self.apply_option("health-cmd", &line, place)
+        self.apply_option("health-cmd", &line, location)
     }
 
-    fn deploy(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
+    fn deploy(&mut self, value: &Node, location: &str) -> Result<(), TranslateError> {
         if let Some(replicas) = value.get("replicas") {
-            self.set_replicas(text(replicas, place)?, &format!("{place}.replicas"))?;
+            self.set_replicas(text(replicas, location)?, &format!("{location}.replicas"))?;
         }
         if value.get("mode").and_then(Node::text) == Some("global") {
             self.notes.add(format!(
-                "{place}.mode: to run one task per node, set instances to the number of \
+                "{location}.mode: to run one task per node, set instances to the number of \
                  nodes and add \"constraints\": [[\"hostname\", \"UNIQUE\"]]"
             ));
         }
         if value.get("placement").is_some() {
             self.notes.add(format!(
-                "{place}.placement: ignored: use constraints, such as [[\"hostname\", \
+                "{location}.placement: ignored: use constraints, such as [[\"hostname\", \
                  \"IS\", \"NAME\"]]"
             ));
         }
         let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
         if let Some(condition @ ("none" | "on-failure")) = condition.and_then(Node::text) {
-            self.notes.list(Topic::OneOff, format!("{place}.restart_policy {condition}"));
+            self.notes.list(Topic::OneOff, format!("{location}.restart_policy {condition}"));
         }
         let Some(resources) = value.get("resources") else { return Ok(()) };
-        self.resources(resources, &format!("{place}.resources"))
+        self.resources(resources, &format!("{location}.resources"))
     }
 
-    fn resources(&mut self, resources: &Node, place: &str) -> Result<(), TranslateError> {
+    fn resources(&mut self, resources: &Node, location: &str) -> Result<(), TranslateError> {
         for (kind, key, size) in [
             ("limits", "memory", "memory"),
             ("limits", "cpus", "cpus"),
@@ -345,8 +345,8 @@ impl AppDraft {
             ("reservations", "memory", "memory-reservation"),
         ] {
             if let Some(value) = resources.get(kind).and_then(|kind| kind.get(key)) {
-                let place = format!("{place}.{kind}.{key}");
-                self.apply_option(size, text(value, &place)?, &place)?;
+                let location = format!("{location}.{kind}.{key}");
+                self.apply_option(size, text(value, &location)?, &location)?;
             }
         }
         let reserved = resources.get("reservations");
@@ -354,26 +354,26 @@ impl AppDraft {
             self.cpus.reserved = cpus(value);
         }
         if reserved.is_some_and(|reserved| reserved.get("devices").is_some()) {
-            self.apply_option("gpus", "", &format!("{place}.reservations.devices"))?;
+            self.apply_option("gpus", "", &format!("{location}.reservations.devices"))?;
         }
         Ok(())
     }
 
-    fn set_replicas(&mut self, text: &str, place: &str) -> Result<(), TranslateError> {
+    fn set_replicas(&mut self, text: &str, location: &str) -> Result<(), TranslateError> {
         let count =
-            text.trim().parse().map_err(|_| TranslateError::at(place, "expected a number"))?;
+            text.trim().parse().map_err(|_| TranslateError::at(location, "expected a number"))?;
         self.instances = Some(count);
         Ok(())
     }
 }
 
 /// Returns the items of a list, all of which must be strings.
-fn strings(node: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
+fn strings(node: &Node, location: &str) -> Result<Vec<String>, TranslateError> {
     let Value::List(items) = &node.value else {
         return Err(TranslateError::at(
-            place,
+            location,
             format!("expected a string or a list, found {}", node.kind()),
         ));
     };
-    items.iter().map(|item| text(item, place).map(str::to_string)).collect()
+    items.iter().map(|item| text(item, location).map(str::to_string)).collect()
 }

@@ -22,14 +22,14 @@ pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
     let several = drafts.len() > 1;
     let waited: BTreeSet<String> = drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
-    let mut taken = PortSet::new();
+    let mut used_ports = PortSet::new();
     for draft in drafts.iter_mut() {
-        draft.add_published_mappings(&mut taken);
+        draft.add_published_mappings(&mut used_ports);
     }
     for draft in drafts.iter_mut() {
         let is_waited = waited.contains(&draft.id());
         let needed = draft.needed(&mentioned, several, is_waited);
-        draft.add_internal_mappings(&needed, &mut taken, several);
+        draft.add_internal_mappings(&needed, &mut used_ports, several);
         if is_waited && draft.port_mappings.is_empty() && !draft.host_network {
             notes.list(Topic::Portless, &draft.name);
         }
@@ -45,24 +45,24 @@ pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
 
 /// Adds host entries to each app for the other apps that have a port.
 fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
-    let mut known = Vec::new();
+    let mut services = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.host_network) {
         let inner =
-            draft.port_mappings.iter().filter(|door| door.service == Some(door.container_port));
-        let ports: Vec<u16> = inner.map(|door| door.container_port).collect();
+            draft.port_mappings.iter().filter(|mapping| mapping.service == Some(mapping.container_port));
+        let ports: Vec<u16> = inner.map(|mapping| mapping.container_port).collect();
         if !ports.is_empty() {
             let names: Vec<String> = draft.names().take(NAMES_MAX).cloned().collect();
-            known.push((draft.id(), names, ports));
+            services.push((draft.id(), names, ports));
         }
     }
     let mut used = BTreeSet::new();
     for draft in drafts.iter_mut().filter(|draft| !draft.host_network) {
-        let own = draft.id();
+        let own_id = draft.id();
         let quiet = known_port(ids::of_image(&draft.image)).is_some();
         let words: BTreeSet<String> = draft.words().into_iter().map(str::to_string).collect();
-        for (id, names, ports) in known.iter().filter(|(id, ..)| *id != own) {
-            let asked = draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
-            if quiet && !asked {
+        for (id, names, ports) in services.iter().filter(|(id, ..)| *id != own_id) {
+            let referenced = draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
+            if quiet && !referenced {
                 continue;
             }
             names.iter().for_each(|name| draft.add_host_entry(name));
@@ -81,11 +81,11 @@ impl AppDraft {
     }
 
     /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
-    fn add_published_mappings(&mut self, taken: &mut PortSet) {
+    fn add_published_mappings(&mut self, used_ports: &mut PortSet) {
         let many = self.instances.is_some_and(|instances| instances > 1);
         for port in std::mem::take(&mut self.published) {
             let service = Some(port.host).filter(|host| *host != 0);
-            let service = service.filter(|host| taken.insert((*host, port.protocol)));
+            let service = service.filter(|host| used_ports.insert((*host, port.protocol)));
             let cluster = port.is_local();
             if cluster {
                 self.notes.list(Topic::InternalPorts, format!("{} of {}", port.host, self.name));
@@ -94,9 +94,9 @@ impl AppDraft {
             // per node and is open to the whole network.
             let host = Some(port.host).filter(|_| !many && !cluster);
             let (inside, protocol) = (port.container_port, port.protocol);
-            let door = PortMapping { container_port: inside, protocol, host, service, cluster };
-            if !self.port_mappings.contains(&door) {
-                self.port_mappings.push(door);
+            let mapping = PortMapping { container_port: inside, protocol, host, service, cluster };
+            if !self.port_mappings.contains(&mapping) {
+                self.port_mappings.push(mapping);
             }
         }
     }
@@ -111,24 +111,24 @@ impl AppDraft {
         }
         if is_waited {
             needed
-                .extend(self.port_mappings.iter().map(|door| (door.container_port, door.protocol)));
+                .extend(self.port_mappings.iter().map(|mapping| (mapping.container_port, mapping.protocol)));
         }
-        let known = known_port(ids::of_image(&self.image));
-        if let Some(port) = known.filter(|_| several || self.port_mappings.is_empty()) {
+        let default_port = known_port(ids::of_image(&self.image));
+        if let Some(port) = default_port.filter(|_| several || self.port_mappings.is_empty()) {
             needed.insert((port, "tcp"));
         }
         needed
     }
 
     /// Adds cluster-internal port mappings for the other apps.
-    fn add_internal_mappings(&mut self, needed: &PortSet, taken: &mut PortSet, several: bool) {
+    fn add_internal_mappings(&mut self, needed: &PortSet, used_ports: &mut PortSet, several: bool) {
         for (port, protocol) in needed {
             let reached =
-                |door: &PortMapping| door.container_port == *port && door.service == Some(*port);
+                |mapping: &PortMapping| mapping.container_port == *port && mapping.service == Some(*port);
             if self.host_network || self.port_mappings.iter().any(reached) {
                 continue;
             }
-            let free = taken.insert((*port, protocol));
+            let free = used_ports.insert((*port, protocol));
             let (name, address) = (&self.name, self.dns_name());
             if !free {
                 self.notes.add(format!(
@@ -148,10 +148,10 @@ impl AppDraft {
     /// Assigns a service port to a mapping that has none yet, or to a new mapping.
     fn open(&mut self, inside: u16, protocol: &'static str, service: Option<u16>) {
         let same =
-            |door: &&mut PortMapping| door.container_port == inside && door.protocol == protocol;
+            |mapping: &&mut PortMapping| mapping.container_port == inside && mapping.protocol == protocol;
         let mut doors = self.port_mappings.iter_mut().filter(same);
-        match doors.find(|door| door.service.is_none() || service.is_none()) {
-            Some(door) => door.service = door.service.or(service),
+        match doors.find(|mapping| mapping.service.is_none() || service.is_none()) {
+            Some(mapping) => mapping.service = mapping.service.or(service),
             None => {
                 self.port_mappings.push(PortMapping {
                     container_port: inside,
@@ -172,10 +172,10 @@ impl AppDraft {
     }
 
     fn add_host_entry(&mut self, name: &str) {
-        let known = |(key, value): &(String, String)| {
+        let is_duplicate = |(key, value): &(String, String)| {
             key == "add-host" && value.split(':').next() == Some(name)
         };
-        if !self.parameters.iter().any(known) {
+        if !self.parameters.iter().any(is_duplicate) {
             self.parameters.push(("add-host".into(), format!("{name}:host-gateway")));
         }
     }

@@ -36,12 +36,12 @@ fn merge_json(under: &mut Value, over: Value) {
 
 /// Builds the port mappings, and the upgrade strategy that fixed host ports imply.
 fn published(ports: &[(u16, u16)]) -> Value {
-    let door = |(inside, host): &(u16, u16)| {
+    let port_mapping = |(inside, host): &(u16, u16)| {
         let host = *host;
         json!({ "containerPort": inside, "hostPort": host, "servicePort": host })
     };
     json!({
-        "container": { "portMappings": ports.iter().map(door).collect::<Vec<_>>() },
+        "container": { "portMappings": ports.iter().map(port_mapping).collect::<Vec<_>>() },
         "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 },
     })
 }
@@ -52,23 +52,23 @@ fn with(mut first: Value, second: Value) -> Value {
     first
 }
 
-fn parameters(given: &[(&str, &str)]) -> Value {
+fn parameters(pairs: &[(&str, &str)]) -> Value {
     let parameter = |(key, value): &(&str, &str)| json!({ "key": key, "value": value });
-    let given: Vec<Value> = given.iter().map(parameter).collect();
-    json!({ "container": { "docker": { "parameters": given } } })
+    let pairs: Vec<Value> = pairs.iter().map(parameter).collect();
+    json!({ "container": { "docker": { "parameters": pairs } } })
 }
 
 fn persistent_volume_json(path: &str) -> Value {
     json!({ "containerPath": path, "persistent": { "size": 1024 } })
 }
 
-/// Asserts that one note contains all of `words`.
-fn noted(done: &Translation, words: &[&str]) {
-    let fits = |note: &String| words.iter().all(|word| note.contains(word));
-    assert!(done.notes.iter().any(fits), "{words:?} in {:#?}", done.notes);
+/// Asserts that one note contains all of `fragments`.
+fn noted(done: &Translation, fragments: &[&str]) {
+    let fits = |note: &String| fragments.iter().all(|fragment| note.contains(fragment));
+    assert!(done.notes.iter().any(fits), "{fragments:?} in {:#?}", done.notes);
 }
 
 fn refused(done: Result<Translation, TranslateError>, text: &str, want: &str) {
-    let said = done.map(|done| done.apps).unwrap_err().to_string();
-    assert!(said.contains(want), "{text:?} says {said:?}, not {want:?}");
+    let error = done.map(|done| done.apps).unwrap_err().to_string();
+    assert!(error.contains(want), "{text:?} says {error:?}, not {want:?}");
 }

@@ -184,8 +184,8 @@ mod tests {
             (&"${N:-".repeat(100), "no closing"),
             (&format!("{}{}", "${N:-".repeat(100), "}".repeat(100)), "nested"),
         ] {
-            let said = filled(text).unwrap_err();
-            assert!(said.contains(want), "{text}: {said}");
+            let error = filled(text).unwrap_err();
+            assert!(error.contains(want), "{text}: {error}");
         }
     }
 }

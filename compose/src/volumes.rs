@@ -120,20 +120,20 @@ fn split_source(text: &str) -> (&str, Option<&str>) {
 }
 
 impl AppDraft {
-    pub(crate) fn mount(&mut self, mount: &Mount, place: &str) -> Result<(), TranslateError> {
+    pub(crate) fn mount(&mut self, mount: &Mount, location: &str) -> Result<(), TranslateError> {
         let Some(target) = absolute(&mount.target) else {
             let problem = format!("container path {:?} is not absolute", mount.target);
-            return Err(TranslateError::at(place, problem));
+            return Err(TranslateError::at(location, problem));
         };
         if let Some(options) = &mount.tmpfs {
             let value = format!("{target}:{options}");
-            return self.parameter("tmpfs", value.trim_end_matches(':'), place);
+            return self.parameter("tmpfs", value.trim_end_matches(':'), location);
         }
         let source = match mount.source.trim_end_matches('/') {
             "" if mount.source.starts_with('/') => "/",
             source => source,
         };
-        if self.is_needless(source, place) {
+        if self.is_needless(source, location) {
             return Ok(());
         }
         let item = format!("{source} of {}", self.name);
@@ -148,9 +148,9 @@ impl AppDraft {
             }
             SourceKind::Local => match known_extension(&target).or_else(|| known_extension(source))
             {
-                Some(end) if WRITABLE_EXTENSIONS.contains(&end.as_str()) => {
+                Some(extension) if WRITABLE_EXTENSIONS.contains(&extension.as_str()) => {
                     self.notes.add(format!(
-                        "{place} {source}: ignored: a writable volume must be a directory, \
+                        "{location} {source}: ignored: a writable volume must be a directory, \
                          not a file. Mount the directory of {target}"
                     ));
                     return Ok(());
@@ -175,7 +175,7 @@ impl AppDraft {
     }
 
     /// Returns whether a host path is meaningless in bramble, and adds a note if so.
-    fn is_needless(&mut self, source: &str, place: &str) -> bool {
+    fn is_needless(&mut self, source: &str, location: &str) -> bool {
         if ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&source) {
             self.notes.list(Topic::TimeZone, format!("{source} of {}", self.name));
             return true;
@@ -183,7 +183,7 @@ impl AppDraft {
         let socket = source.ends_with("/docker.sock") || source.ends_with("/podman.sock");
         if socket {
             self.notes.add(format!(
-                "{place} {source}: ignored: bramble has no Docker daemon, so features of {} \
+                "{location} {source}: ignored: bramble has no Docker daemon, so features of {} \
                  that need it will not work. bramble provides the Marathon API",
                 self.name
             ));
@@ -196,8 +196,8 @@ impl AppDraft {
 pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
-        let kept = |volume: &Volume| !matches!(volume, Volume::Secret(_));
-        if has_data(ids::of_image(&draft.image)) && !draft.volumes.values().any(kept) {
+        let is_persistent = |volume: &Volume| !matches!(volume, Volume::Secret(_));
+        if has_data(ids::of_image(&draft.image)) && !draft.volumes.values().any(is_persistent) {
             notes.list(Topic::DataNotPersisted, &draft.name);
         }
         for volume in draft.shared.iter().filter(|volume| !volume.is_empty()) {
@@ -231,9 +231,9 @@ fn known_extension(path: &str) -> Option<String> {
     if name.ends_with("file") && name.starts_with(char::is_uppercase) {
         return Some("file".into());
     }
-    let (_, end) = name.rsplit_once('.')?;
-    let end = end.to_ascii_lowercase();
-    let known =
-        CONFIG_EXTENSIONS.contains(&end.as_str()) || WRITABLE_EXTENSIONS.contains(&end.as_str());
-    known.then_some(end)
+    let (_, extension) = name.rsplit_once('.')?;
+    let extension = extension.to_ascii_lowercase();
+    let is_known =
+        CONFIG_EXTENSIONS.contains(&extension.as_str()) || WRITABLE_EXTENSIONS.contains(&extension.as_str());
+    is_known.then_some(extension)
 }

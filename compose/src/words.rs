@@ -50,8 +50,8 @@ fn read(text: &str, has_comments: bool) -> Result<Vec<Command>, TranslateError> 
 /// whether text was dropped after an operator (`;`, `|` or `&`) that requires a shell.
 pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), TranslateError> {
     let commands = read(text, false)?;
-    let whole = commands.iter().position(|command| !command.line_end);
-    let end = whole.map_or(commands.len(), |last| last + 1);
+    let last_index = commands.iter().position(|command| !command.line_end);
+    let end = last_index.map_or(commands.len(), |last| last + 1);
     let cut = commands.len() > end;
     let words = commands.into_iter().take(end).flat_map(|command| command.words);
     Ok((words.map(|word| word.text).collect(), cut))
@@ -261,10 +261,10 @@ fn closed(text: &str, opening: char, closing: char) -> Option<usize> {
 
 fn placeholder(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('<')?;
-    let plain = |c: char| c.is_alphanumeric() || " _-./".contains(c);
-    let end = inner.find(|c| !plain(c)).filter(|end| *end <= PLACEHOLDER_MAX)?;
-    let named = inner.starts_with(char::is_alphabetic) && inner[end..].starts_with('>');
-    named.then(|| &text[..end + 2])
+    let is_allowed = |c: char| c.is_alphanumeric() || " _-./".contains(c);
+    let end = inner.find(|c| !is_allowed(c)).filter(|end| *end <= PLACEHOLDER_MAX)?;
+    let is_placeholder = inner.starts_with(char::is_alphabetic) && inner[end..].starts_with('>');
+    is_placeholder.then(|| &text[..end + 2])
 }
 
 #[cfg(test)]

@@ -137,9 +137,9 @@ fn source_number(
     let text = lines.get(line.checked_sub(1)?)?;
     let text = Some(text).filter(|text| text.len() <= LINE_MAX)?;
     let (start, _) = text.char_indices().nth(column)?;
-    let end = |c: char| !c.is_ascii_alphanumeric() && !"+-._".contains(c);
-    let word = text[start..].split(end).next()?;
-    same(word).then(|| word.to_string())
+    let is_delimiter = |c: char| !c.is_ascii_alphanumeric() && !"+-._".contains(c);
+    let token = text[start..].split(is_delimiter).next()?;
+    same(token).then(|| token.to_string())
 }
 
 /// Resolves YAML merge keys (`<<`). Explicit keys take precedence, followed by the merged mappings
@@ -147,7 +147,7 @@ fn source_number(
 fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(name, _)| name == "<<");
-    let mut known: BTreeSet<String> = match merges.is_empty() {
+    let mut keys: BTreeSet<String> = match merges.is_empty() {
         true => return Ok(entries),
         false => entries.iter().map(|(name, _)| name.clone()).collect(),
     };
@@ -163,7 +163,7 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, Translate
                 return Err(TranslateError::Line { line, problem });
             };
             for (name, value) in more {
-                if known.insert(name.clone()) {
+                if keys.insert(name.clone()) {
                     entries.push((name, value));
                 }
             }

@@ -42,7 +42,7 @@ fn written_depth(text: &str) -> usize {
     for line in text.lines() {
         let mut column = line.len() - line.trim_start().len();
         for word in line.split_whitespace() {
-            columns.truncate(columns.partition_point(|known| *known < column));
+            columns.truncate(columns.partition_point(|indent| *indent < column));
             columns.push(column);
             deepest = deepest.max(columns.len());
             column += word.len() + 1;

@@ -119,7 +119,7 @@ impl Alert {
             AlertKind::HostNetwork => "container networking is degraded".into(),
             AlertKind::Storage => "data on disk is missing or damaged".into(),
             AlertKind::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
-            AlertKind::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
+            AlertKind::AppFails { machines: node_count } => format!("tasks are failing on {node_count} nodes"),
             AlertKind::AppPending { for_secret: false } => {
                 "waiting for a node with enough capacity".into()
             }
@@ -160,7 +160,7 @@ impl Alert {
 
 /// Returns all current alerts. `vitals` covers the nodes that have reported them.
 pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -> Vec<Alert> {
-    let machines = state.agents.values().flat_map(|agent| {
+    let agent_alerts = state.agents.values().flat_map(|agent| {
         let subject = AlertSubject::Node { id: agent.id.clone(), name: agent.name.clone() };
         let concerns = match agent.reachable {
             true => vitals.get(&agent.id).map(node_alerts).unwrap_or_default(),
@@ -179,19 +179,19 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
         Alert { subject, kind: AlertKind::JobFailed, detail }
     });
     let waiting: BTreeSet<&JobName> =
-        state.instances.values().filter_map(|one| job_pending_too_long(state, one, now)).collect();
+        state.instances.values().filter_map(|instance| job_pending_too_long(state, instance, now)).collect();
     let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
     let waiting = waiting.into_iter().map(waits);
-    machines.chain(apps).chain(jobs).chain(waiting).collect()
+    agent_alerts.chain(apps).chain(jobs).chain(waiting).collect()
 }
 
 /// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
 /// because the user who started one is informed directly.
-fn job_pending_too_long<'a>(state: &'a State, one: &Instance, now: Time) -> Option<&'a JobName> {
-    let run = one.owner.run().filter(|run| one.is_waiting() && run.delay.until <= now)?;
+fn job_pending_too_long<'a>(state: &'a State, instance: &Instance, now: Time) -> Option<&'a JobName> {
+    let run = instance.owner.run().filter(|run| instance.is_waiting() && run.delay.until <= now)?;
     let record = state.jobs.get(&run.job).filter(|of| of.job.trigger != Trigger::Single)?;
-    let since = one.since.max(run.delay.until);
-    let long = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(one);
+    let since = instance.since.max(run.delay.until);
+    let long = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(instance);
     long.then_some(&record.job.name)
 }
 
@@ -221,7 +221,7 @@ pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKi
     let id = &record.app.id;
     // A crash-looping task may run briefly between two failures.
     let again = record.failures.values().map(|failures| failures.count).sum::<u32>() > 1
-        && record.failures.values().any(|one| now.since_ms(one.last) < FAILURE_WINDOW_MS);
+        && record.failures.values().any(|entry| now.since_ms(entry.last) < FAILURE_WINDOW_MS);
     if again || (record.delay.until > now && record.last_failure.is_some()) {
         return Some(AlertKind::AppFails { machines: record.failures.len() });
     }
@@ -230,7 +230,7 @@ pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKi
     }
     let waits = state
         .instances_of(id)
-        .any(|one| one.is_waiting() && now.since_ms(one.since) > PENDING_ALERT_MS);
+        .any(|entry| entry.is_waiting() && now.since_ms(entry.since) > PENDING_ALERT_MS);
     waits.then(|| AlertKind::AppPending {
         for_secret: !state.missing_secrets(&record.app).is_empty(),
     })
@@ -267,17 +267,17 @@ mod tests {
             ..Vitals::default()
         };
         let vitals = [(AgentId::new("pi-2"), weak)].into();
-        let told = |now: u64| {
+        let alerts_at = |now: u64| {
             let all = active_alerts(&state, &vitals, Time(now));
-            let line = |one: &Alert| {
-                assert!(AlertKind::KINDS.contains(&one.kind.kind()));
-                assert!(!one.remedy().is_empty() && !one.describe().is_empty());
-                format!("{} {}", one.subject.name(), one.kind.kind())
+            let line = |alert: &Alert| {
+                assert!(AlertKind::KINDS.contains(&alert.kind.kind()));
+                assert!(!alert.remedy().is_empty() && !alert.describe().is_empty());
+                format!("{} {}", alert.subject.name(), alert.kind.kind())
             };
             all.iter().map(line).collect::<Vec<_>>()
         };
-        let machines = ["pi-1 machine-away", "pi-2 undervoltage", "pi-2 disk-full"];
-        assert_eq!(told(5_000), machines);
-        assert_eq!(told(20_000), [&machines[..], &["/shop/web app-waits"]].concat());
+        let node_alerts = ["pi-1 machine-away", "pi-2 undervoltage", "pi-2 disk-full"];
+        assert_eq!(alerts_at(5_000), node_alerts);
+        assert_eq!(alerts_at(20_000), [&node_alerts[..], &["/shop/web app-waits"]].concat());
     }
 }

@@ -53,10 +53,10 @@ pub enum MembershipChange {
     Remove(NodeId),
 }
 
-/// Returns the next membership change for the leader `own`, if one is needed.
-pub fn next_change(own: &NodeId, masters: &[MasterStatus]) -> Option<MembershipChange> {
+/// Returns the next membership change for the leader `leader_id`, if one is needed.
+pub fn next_change(leader_id: &NodeId, masters: &[MasterStatus]) -> Option<MembershipChange> {
     let voters = ids(masters, |m| m.raft_role == RaftRole::Voter);
-    if let Some(change) = remove_departed(own, masters, &voters) {
+    if let Some(change) = remove_departed(leader_id, masters, &voters) {
         return Some(change);
     }
     let outside = masters.iter().find(|m| m.admitted && m.raft_role == RaftRole::NonMember);
@@ -64,9 +64,9 @@ pub fn next_change(own: &NodeId, masters: &[MasterStatus]) -> Option<MembershipC
         return Some(MembershipChange::AddLearner(fresh.id.clone()));
     }
     let ready = candidates(masters);
-    let gone = ids(masters, |m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
-    if let Some(lost) = gone.iter().find(|id| *id != own) {
-        return replace(&voters, lost, &ready).or_else(|| shrink(&voters, &gone));
+    let lost_voters = ids(masters, |m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
+    if let Some(lost) = lost_voters.iter().find(|id| *id != leader_id) {
+        return replace(&voters, lost, &ready).or_else(|| shrink(&voters, &lost_voters));
     }
     let more = target_voter_count(voters.len() + ready.len()).saturating_sub(voters.len());
     if more == 0 {
@@ -79,7 +79,7 @@ pub fn next_change(own: &NodeId, masters: &[MasterStatus]) -> Option<MembershipC
 
 /// Takes removed masters out of Raft: demotes them first, then stops replicating to them.
 fn remove_departed(
-    own: &NodeId,
+    leader_id: &NodeId,
     masters: &[MasterStatus],
     voters: &BTreeSet<NodeId>,
 ) -> Option<MembershipChange> {
@@ -97,7 +97,7 @@ fn remove_departed(
     // second voter is demoted. The leader is never chosen.
     if left.len().is_multiple_of(2) && left.len() > 1 {
         let spare =
-            masters.iter().filter(|m| left.contains(&m.id) && m.id != *own).max_by_key(|m| {
+            masters.iter().filter(|m| left.contains(&m.id) && m.id != *leader_id).max_by_key(|m| {
                 (m.liveness == Liveness::Gone, m.liveness == Liveness::Unsure, &m.id)
             })?;
         left.remove(&spare.id);
@@ -113,8 +113,8 @@ fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option
 }
 
 /// Drops dead voters if the remaining set then tolerates more failures.
-fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<MembershipChange> {
-    let left: BTreeSet<NodeId> = voters.difference(gone).cloned().collect();
+fn shrink(voters: &BTreeSet<NodeId>, lost_voters: &BTreeSet<NodeId>) -> Option<MembershipChange> {
+    let left: BTreeSet<NodeId> = voters.difference(lost_voters).cloned().collect();
     let borne_now = left.len().checked_sub(voters.len() / 2 + 1)?;
     let borne_then = left.len().saturating_sub(1) / 2;
     (!left.len().is_multiple_of(2) && borne_then > borne_now)
@@ -123,8 +123,8 @@ fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<Membersh
 
 /// Returns the largest allowed odd number of voters for this many masters.
 fn target_voter_count(masters: usize) -> usize {
-    let most = masters.min(VOTERS_MAX as usize);
-    if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
+    let max_voters = masters.min(VOTERS_MAX as usize);
+    if max_voters.is_multiple_of(2) { max_voters.saturating_sub(1) } else { max_voters }
 }
 
 fn candidates(masters: &[MasterStatus]) -> Vec<NodeId> {
@@ -134,8 +134,8 @@ fn candidates(masters: &[MasterStatus]) -> Vec<NodeId> {
     ids(masters, ready).into_iter().collect()
 }
 
-fn ids(masters: &[MasterStatus], wanted: impl Fn(&MasterStatus) -> bool) -> BTreeSet<NodeId> {
-    masters.iter().filter(|m| wanted(m)).map(|m| m.id.clone()).collect()
+fn ids(masters: &[MasterStatus], predicate: impl Fn(&MasterStatus) -> bool) -> BTreeSet<NodeId> {
+    masters.iter().filter(|m| predicate(m)).map(|m| m.id.clone()).collect()
 }
 
 #[cfg(test)]

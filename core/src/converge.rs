@@ -35,15 +35,15 @@ pub enum Action {
     Forget(TaskId),
 }
 
-/// Returns the actions that move `seen` towards `wanted`, in task order. Once they are performed,
+/// Returns the actions that move `observed` towards `desired`, in task order. Once they are performed,
 /// another call returns nothing (a fixed point).
 pub fn converge(
-    wanted: &BTreeMap<TaskId, DesiredTask>,
-    seen: &BTreeMap<TaskId, ObservedState>,
+    desired: &BTreeMap<TaskId, DesiredTask>,
+    observed: &BTreeMap<TaskId, ObservedState>,
 ) -> Vec<Action> {
     let mut actions = Vec::new();
-    for (task_id, want) in wanted {
-        match (want.run, seen.get(task_id)) {
+    for (task_id, want) in desired {
+        match (want.run, observed.get(task_id)) {
             (true, None) => actions.push(Action::Start(task_id.clone())),
             (false, None) => actions.push(Action::ReportNeverStarted(task_id.clone())),
             (false, Some(ObservedState::Starting | ObservedState::Running)) => actions
@@ -51,11 +51,11 @@ pub fn converge(
             _ => {}
         }
     }
-    for (task_id, seen) in seen {
-        if wanted.contains_key(task_id) {
+    for (task_id, observed) in observed {
+        if desired.contains_key(task_id) {
             continue;
         }
-        match seen {
+        match observed {
             ObservedState::Starting | ObservedState::Running => {
                 actions.push(Action::Stop { task_id: task_id.clone(), grace_ms: 0 });
             }
@@ -98,12 +98,12 @@ mod tests {
             (None, Some(Stopping), None),
             (None, Some(Exited), forget()),
         ];
-        for (run, seen, action) in cases {
-            let wanted = run.map(|run| (id.clone(), DesiredTask { run, kill_grace_ms: 7 }));
-            let wanted = wanted.into_iter().collect();
-            let observed = seen.map(|seen| (id.clone(), seen)).into_iter().collect();
+        for (run, observed_state, action) in cases {
+            let desired = run.map(|run| (id.clone(), DesiredTask { run, kill_grace_ms: 7 }));
+            let desired = desired.into_iter().collect();
+            let observed = observed_state.map(|observed_state| (id.clone(), observed_state)).into_iter().collect();
             let expected: Vec<Action> = action.into_iter().collect();
-            assert_eq!(converge(&wanted, &observed), expected, "{run:?} {seen:?}");
+            assert_eq!(converge(&desired, &observed), expected, "{run:?} {observed_state:?}");
         }
     }
 
@@ -120,35 +120,35 @@ mod tests {
         /// exited only desired tasks remain.
         #[test]
         fn actions_reach_a_fixed_point(
-            wanted in tasks(any::<bool>().prop_map(|run| DesiredTask { run, kill_grace_ms: 1 })),
-            seen in tasks(prop_oneof![
+            desired in tasks(any::<bool>().prop_map(|run| DesiredTask { run, kill_grace_ms: 1 })),
+            observed in tasks(prop_oneof![
                 Just(ObservedState::Starting), Just(ObservedState::Running), Just(ObservedState::Stopping), Just(ObservedState::Exited)
             ]),
         ) {
-            let mut seen = seen;
-            perform(&converge(&wanted, &seen), &mut seen);
-            prop_assert_eq!(converge(&wanted, &seen), vec![]);
-            for state in seen.values_mut().filter(|s| **s == ObservedState::Stopping) {
+            let mut observed = observed;
+            perform(&converge(&desired, &observed), &mut observed);
+            prop_assert_eq!(converge(&desired, &observed), vec![]);
+            for state in observed.values_mut().filter(|s| **s == ObservedState::Stopping) {
                 *state = ObservedState::Exited;
             }
-            perform(&converge(&wanted, &seen), &mut seen);
-            prop_assert_eq!(converge(&wanted, &seen), vec![]);
-            prop_assert!(seen.keys().eq(wanted.keys()));
-            for (id, want) in &wanted {
-                prop_assert!(want.run || seen[id] == ObservedState::Exited);
+            perform(&converge(&desired, &observed), &mut observed);
+            prop_assert_eq!(converge(&desired, &observed), vec![]);
+            prop_assert!(observed.keys().eq(desired.keys()));
+            for (id, want) in &desired {
+                prop_assert!(want.run || observed[id] == ObservedState::Exited);
             }
         }
     }
 
-    fn perform(actions: &[Action], seen: &mut BTreeMap<TaskId, ObservedState>) {
+    fn perform(actions: &[Action], observed: &mut BTreeMap<TaskId, ObservedState>) {
         for action in actions {
             match action {
-                Action::Start(id) => seen.insert(id.clone(), ObservedState::Starting),
+                Action::Start(id) => observed.insert(id.clone(), ObservedState::Starting),
                 Action::Stop { task_id, .. } => {
-                    seen.insert(task_id.clone(), ObservedState::Stopping)
+                    observed.insert(task_id.clone(), ObservedState::Stopping)
                 }
-                Action::ReportNeverStarted(id) => seen.insert(id.clone(), ObservedState::Exited),
-                Action::Forget(id) => seen.remove(id),
+                Action::ReportNeverStarted(id) => observed.insert(id.clone(), ObservedState::Exited),
+                Action::Forget(id) => observed.remove(id),
             };
         }
     }

@@ -39,18 +39,18 @@ pub struct ExitedTask {
 /// A leased task is not restarted, even while the lease lasts: a master may have recorded its exit
 /// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
 /// can run nowhere else, so it is restarted for as long as it is assigned.
-pub fn restart_at(policy: &DisconnectPolicy, ended: &ExitedTask, without_ms: u64) -> Option<u64> {
+pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u64) -> Option<u64> {
     let over = match policy.after_end {
         ExitPolicy::Again => false,
         ExitPolicy::Retry { times } => {
-            ended.state == TaskState::Finished || ended.restarts >= times
+            exited.state == TaskState::Finished || exited.restarts >= times
         }
     };
     let cluster_decides =
-        (ended.acknowledged || ended.stopped_by_shutdown) && !policy.irreplaceable;
+        (exited.acknowledged || exited.stopped_by_shutdown) && !policy.irreplaceable;
     let no =
-        !ended.should_run || cluster_decides || ended.stopped_by_partition || policy.leased || over;
-    let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(ended.not_before_ms);
+        !exited.should_run || cluster_decides || exited.stopped_by_partition || policy.leased || over;
+    let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(exited.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
 }
@@ -119,20 +119,20 @@ mod tests {
 
     #[test]
     fn a_task_is_restarted_only_where_nobody_else_can_decide() {
-        let plain = policy(false, None);
-        let stateful = DisconnectPolicy { irreplaceable: true, ..plain };
+        let stateless = policy(false, None);
+        let stateful = DisconnectPolicy { irreplaceable: true, ..stateless };
         let shut_down = ExitedTask { stopped_by_shutdown: true, acknowledged: true, ..ENDED };
         let cases = [
-            ("ended", plain, ENDED, Some(13_000)),
-            ("waits after failures", plain, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
+            ("ended", stateless, ENDED, Some(13_000)),
+            ("waits after failures", stateless, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
                 Some(50_000)
             }),
-            ("a delay within the grace", plain, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
+            ("a delay within the grace", stateless, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
                 Some(13_000)
             }),
-            ("unwanted", plain, ExitedTask { should_run: false, ..ENDED }, None),
-            ("the cluster knows", plain, ExitedTask { acknowledged: true, ..ENDED }, None),
-            ("bramble down", plain, ExitedTask { stopped_by_shutdown: true, ..ENDED }, None),
+            ("unwanted", stateless, ExitedTask { should_run: false, ..ENDED }, None),
+            ("the cluster knows", stateless, ExitedTask { acknowledged: true, ..ENDED }, None),
+            ("bramble down", stateless, ExitedTask { stopped_by_shutdown: true, ..ENDED }, None),
             ("a database after a shutdown", stateful, shut_down, Some(13_000)),
             (
                 "a database that was cut off",
@@ -160,8 +160,8 @@ mod tests {
                 None,
             ),
         ];
-        for (name, policy, ended, expected) in cases {
-            assert_eq!(restart_at(&policy, &ended, 10_000), expected, "{name}");
+        for (name, policy, exited, expected) in cases {
+            assert_eq!(restart_at(&policy, &exited, 10_000), expected, "{name}");
         }
     }
 
@@ -169,14 +169,14 @@ mod tests {
     fn exits_back_off_as_on_the_masters() {
         let strategy = BackoffStrategy { initial_ms: 1000, factor_ppm: 2_000_000, max_ms: 3000 };
         let mut delay = LaunchDelay::default();
-        let ends = [
+        let exits = [
             (TaskState::Finished, 10_000, 11_000),
             (TaskState::Failed, 12_000, 14_000),
             (TaskState::Killed, 15_000, 14_000),
             (TaskState::Failed, 14_500, 17_500),
             (TaskState::Failed, 60_000, 61_000),
         ];
-        for (state, now, until) in ends {
+        for (state, now, until) in exits {
             delay = delay_after(delay, state, &strategy, now);
             assert_eq!(delay.until, Time(until), "{state:?} at {now}");
         }
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(read("stop:60s"), Ok(Some(60_000)));
         assert_eq!(read(" stop: 5m "), Ok(Some(300_000)));
         for bad in ["", "stop", "stop:", "stop:0s", "stop:60", "stop:8d", "Keep", "60s"] {
-            assert!(read(bad).is_err_and(|told| told.contains("stop:60s")), "{bad}");
+            assert!(read(bad).is_err_and(|error| error.contains("stop:60s")), "{bad}");
         }
     }
 
@@ -205,15 +205,15 @@ mod tests {
         /// would be stopped immediately, or if the decision belongs to the masters.
         #[test]
         fn restarts_respect_grace_backoff_and_stop_time(
-            wanted: bool, acknowledged: bool, went_down: bool, leased: bool,
+            should_run: bool, acknowledged: bool, went_down: bool, leased: bool,
             not_before_ms in 0u64..1_000_000,
             stop_after_ms in proptest::option::of(0u64..1_000_000),
             without_ms in 0u64..1_000_000,
         ) {
-            let ended = ExitedTask { should_run: wanted, acknowledged, stopped_by_shutdown: went_down, not_before_ms, ..ENDED };
+            let exited = ExitedTask { should_run, acknowledged, stopped_by_shutdown: went_down, not_before_ms, ..ENDED };
             let policy = policy(leased, stop_after_ms);
-            if let Some(at) = restart_at(&policy, &ended, without_ms) {
-                prop_assert!(wanted && !acknowledged && !went_down && !leased);
+            if let Some(at) = restart_at(&policy, &exited, without_ms) {
+                prop_assert!(should_run && !acknowledged && !went_down && !leased);
                 prop_assert!(at >= without_ms + DISCONNECTED_GRACE_MS && at >= not_before_ms);
                 prop_assert!(stop_at(&policy, without_ms).is_none_or(|stop| at < stop));
             }

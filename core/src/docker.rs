@@ -150,15 +150,15 @@ impl Parameters {
     ///
     /// # Errors
     /// Fails on the first option that is unsupported or has an invalid value.
-    pub fn parse(given: &[(String, String)]) -> Result<Self, ParameterError> {
+    pub fn parse(options: &[(String, String)]) -> Result<Self, ParameterError> {
         let mut parsed = Self::default();
-        for (key, value) in given {
+        for (key, value) in options {
             let key = key.trim_start_matches('-');
             if IGNORED.contains(&key) {
                 continue;
             }
-            if let Some((_, way)) = ALTERNATIVES.iter().find(|(known, _)| *known == key) {
-                return Err(ParameterError::HasAlternative { key: key.into(), way });
+            if let Some((_, alternative)) = ALTERNATIVES.iter().find(|(option, _)| *option == key) {
+                return Err(ParameterError::HasAlternative { key: key.into(), way: alternative });
             }
             parsed.apply_option(key, value.trim())?;
         }
@@ -205,9 +205,9 @@ impl Parameters {
             "dns-search" => self.dns_search.push(text()?),
             "ulimit" => self.ulimits.push(ulimit(value).ok_or_else(|| bad("use NAME=SOFT:HARD"))?),
             "cap-add" | "cap-drop" => {
-                let named = capability(value).ok_or_else(|| bad("unknown capability"))?;
+                let capability_name = capability(value).ok_or_else(|| bad("unknown capability"))?;
                 let list = if key == "cap-add" { &mut self.cap_add } else { &mut self.cap_drop };
-                list.push(named);
+                list.push(capability_name);
             }
             "read-only" => self.read_only = flag(value).ok_or_else(|| bad("use true or false"))?,
             "privileged" => {
@@ -242,11 +242,11 @@ impl Parameters {
             }
             "volume" | "v" => {
                 let relative = value.starts_with(['.', '~', '$']);
-                let named = !value.starts_with('/') && value.contains(':');
+                let is_named_volume = !value.starts_with('/') && value.contains(':');
                 self.volumes.push(volume(value).ok_or_else(|| {
                     bad(if relative {
                         "use an absolute host path: /HOST:/CONTAINER[:ro]"
-                    } else if named {
+                    } else if is_named_volume {
                         "use a persistent volume instead of a named volume: add \
                          {\"containerPath\": ..., \"persistent\": {\"size\": MIB}} to \
                          container.volumes"
@@ -260,8 +260,8 @@ impl Parameters {
                 // host.
                 const NAMESPACED: [&str; 5] =
                     ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
-                let known = |name: &str| NAMESPACED.iter().any(|own| name.starts_with(own));
-                let setting = pair(value, '=').filter(|(name, _)| known(name));
+                let is_namespaced = |name: &str| NAMESPACED.iter().any(|prefix| name.starts_with(prefix));
+                let setting = pair(value, '=').filter(|(name, _)| is_namespaced(name));
                 let form = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
                 self.sysctls.push(setting.ok_or_else(|| bad(form))?);
             }
@@ -315,8 +315,8 @@ pub fn validate_ignored_option(option: &(String, String)) -> Result<(), Paramete
         }
         "restart" => {
             let (when, times) = value.split_once(':').unwrap_or((value, "0"));
-            let known = ["no", "always", "unless-stopped", "on-failure"].contains(&when);
-            (known && number(times), "use no, always, unless-stopped or on-failure")
+            let is_valid = ["no", "always", "unless-stopped", "on-failure"].contains(&when);
+            (is_valid && number(times), "use no, always, unless-stopped or on-failure")
         }
         "stop-signal" => (is_signal(value), "use a name like SIGTERM"),
         _ => (true, ""),
@@ -415,8 +415,8 @@ mod tests {
     fn others_are_refused_by_name() {
         let port = parse(&[("publish", "80:80")]).expect_err("elsewhere").to_string();
         assert!(port.contains("portMappings"), "{port}");
-        let named = parse(&[("volume", "data:/var/lib/x")]).expect_err("named").to_string();
-        assert!(named.contains("persistent"), "{named}");
+        let error = parse(&[("volume", "data:/var/lib/x")]).expect_err("named").to_string();
+        assert!(error.contains("persistent"), "{error}");
         let relative = parse(&[("volume", "./data:/x")]).expect_err("relative").to_string();
         assert!(relative.contains("absolute"), "{relative}");
         let unknown = parse(&[("bogus", "all")]).expect_err("unknown");

@@ -110,13 +110,13 @@ mod tests {
         probes: &[(u64, ProbeOutcome)],
     ) -> Vec<(Option<bool>, u32, bool)> {
         let mut health = start;
-        let mut seen = Vec::new();
+        let mut results = Vec::new();
         for &(running_ms, probed) in probes {
             let observed = observe(health, check, running_ms, probed);
             health = observed.health;
-            seen.push((health.alive, health.consecutive_failures, observed.kill));
+            results.push((health.alive, health.consecutive_failures, observed.kill));
         }
-        seen
+        results
     }
 
     #[test]

@@ -8,36 +8,36 @@ use std::cmp::Reverse;
 /// Returns the current version and its desired instance count, which is lower during a canary.
 pub(crate) fn current(state: &State, record: &AppRecord) -> (Time, u32) {
     let app = &record.app;
-    let wanted = state
+    let desired = state
         .staged_rollout(&app.id)
         .map_or(app.instances, |rollout| rollout.desired_new_instances(app.instances));
-    (app.version, wanted)
+    (app.version, desired)
 }
 
-/// Handles a request for `asked` instances of a version whose desired count is `wanted`. Returns
+/// Handles a request for `requested` instances of a version whose desired count is `desired`. Returns
 /// the instances that would be reused with their data, and the number of new instances to add.
 pub(crate) fn addable(
     state: &State,
     record: &AppRecord,
     version: Time,
-    wanted: u32,
-    asked: usize,
+    desired: u32,
+    requested: usize,
 ) -> (Vec<InstanceId>, usize) {
     let alike = |i: &&Instance| record.same_config(i.assigned_version(), version);
     // The replacement of a misplaced instance is added before that instance is stopped.
-    let stays = |i: &&Instance| {
+    let is_active = |i: &&Instance| {
         !state.is_inactive(&i.id) && i.task.as_ref().is_none_or(|task| task.misplaced.is_none())
     };
     let all = state.instances_of(&record.app.id);
-    let running = all.filter(|i| i.goal == Goal::Running).filter(stays);
-    let room = (wanted as usize).saturating_sub(running.filter(alike).count()).min(asked);
+    let running = all.filter(|i| i.goal == Goal::Running).filter(is_active);
+    let headroom = (desired as usize).saturating_sub(running.filter(alike).count()).min(requested);
     // A new version may have volumes that the stable version lacks.
     let app = record.at_version(version).unwrap_or(&record.app);
-    let mut woken = parked(state, app, room);
+    let mut woken = parked(state, app, headroom);
     // A change that also scales the app down does so only after its rollout.
-    let held = state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
-    let most = app.instances.max(record.app.instances).max(held);
-    let more = fresh_room(state, app, most).min(room - woken.len());
+    let stable_count = state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
+    let max_instances = app.instances.max(record.app.instances).max(stable_count);
+    let more = fresh_room(state, app, max_instances).min(headroom - woken.len());
     let back = reusable_retained(state, app, more);
     let fresh = more - back.len();
     woken.extend(back);
@@ -58,36 +58,36 @@ pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
     count(state, record, (rollout.stable, rollout.stable_instances))
 }
 
-fn count(state: &State, record: &AppRecord, (version, wanted): (Time, u32)) -> u32 {
-    let (woken, fresh) = addable(state, record, version, wanted, wanted as usize);
-    u32::try_from(woken.len() + fresh).unwrap_or(wanted)
+fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> u32 {
+    let (woken, fresh) = addable(state, record, version, desired, desired as usize);
+    u32::try_from(woken.len() + fresh).unwrap_or(desired)
 }
 
 /// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
 /// agents come first, and among them the most recently parked, because their data is newest.
 fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     let fits = |r: &Reservation| r.fits(app);
-    let here = |i: &Instance| {
+    let is_reachable = |i: &Instance| {
         let agent = i.reservation.as_ref().and_then(|r| state.agents.get(&r.agent_id));
         agent.is_some_and(|agent| agent.reachable)
     };
     let usable = |i: &&Instance| i.is_parked() && i.reservation.as_ref().is_some_and(fits);
     let mut parked: Vec<&Instance> = state.instances_of(&app.id).filter(usable).collect();
-    parked.sort_by_key(|i| (!here(i), Reverse(i.since), &i.id));
+    parked.sort_by_key(|i| (!is_reachable(i), Reverse(i.since), &i.id));
     parked.into_iter().take(count).map(|i| i.id.clone()).collect()
 }
 
-/// Returns how many entirely new instances an app may get. An app with volumes has at most `most`
+/// Returns how many entirely new instances an app may get. An app with volumes has at most `max_instances`
 /// instances in total, including stopping instances, which are reused once they have stopped.
 /// Instances of a version without volumes do not count.
-fn fresh_room(state: &State, app: &App, most: u32) -> usize {
+fn fresh_room(state: &State, app: &App, max_instances: u32) -> usize {
     if !app.is_resident() {
         return usize::MAX;
     }
     let record = state.apps.get(&app.id);
     let volumes = |i: &Instance| {
-        let own = record.and_then(|record| record.at_version(i.assigned_version()));
-        own.is_none_or(App::is_resident)
+        let instance_app = record.and_then(|record| record.at_version(i.assigned_version()));
+        instance_app.is_none_or(App::is_resident)
     };
     let counts = |i: &&Instance| match i.goal {
         Goal::Running => volumes(i),
@@ -95,19 +95,19 @@ fn fresh_room(state: &State, app: &App, most: u32) -> usize {
         Goal::Decommissioned => false,
     };
     let have = state.instances_of(&app.id).filter(counts).count();
-    (most as usize).saturating_sub(have)
+    (max_instances as usize).saturating_sub(have)
 }
 
 /// Returns up to `count` instances whose retained data an app can reuse, newest first. The app does
 /// not wait for data on an unreachable node, which may be why the user removed it.
 fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
-    let here = |data: &RetainedData| {
+    let is_reachable = |data: &RetainedData| {
         let agent = state.agents.get(&data.reservation.agent_id);
         agent.is_some_and(|agent| agent.reachable)
     };
     let fits = |data: &RetainedData| data.app_id == app.id && data.reservation.fits(app);
     let mut usable: Vec<_> =
-        state.kept.iter().filter(|(_, data)| fits(data) && here(data)).collect();
+        state.kept.iter().filter(|(_, data)| fits(data) && is_reachable(data)).collect();
     usable.sort_by_key(|(id, data)| (Reverse(data.since), *id));
     usable.into_iter().take(count).map(|(id, _)| id.clone()).collect()
 }

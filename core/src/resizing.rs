@@ -37,8 +37,8 @@ impl State {
         let app = &record.app;
         // A later version may have been rolled back, so compare the definition of the task's own
         // version.
-        let own = record.at_version(instance.version);
-        if own.is_none_or(|own| own.tasks_since() != app.tasks_since()) {
+        let instance_app = record.at_version(instance.version);
+        if instance_app.is_none_or(|instance_app| instance_app.tasks_since() != app.tasks_since()) {
             return Err(Unresizable::NewTask);
         }
         let task = instance.task.as_ref().filter(|task| task.state == TaskState::Running);

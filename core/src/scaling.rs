@@ -136,8 +136,8 @@ impl LoadHistory {
 
     fn record(&mut self, at: Time, need: f64, complete: bool) {
         let recent =
-            self.samples.iter().rev().take_while(|seen| at.since_ms(seen.at) < AVERAGE_WINDOW_MS);
-        let (sum, number) = recent.fold((need, 1.0), |(sum, n), seen| (sum + seen.need, n + 1.0));
+            self.samples.iter().rev().take_while(|sample| at.since_ms(sample.at) < AVERAGE_WINDOW_MS);
+        let (sum, number) = recent.fold((need, 1.0), |(sum, n), sample| (sum + sample.need, n + 1.0));
         self.samples.push_back(LoadSample { at, need, average: sum / number, complete });
         // One sample from before the window shows that the whole window is covered.
         while self.samples.get(1).is_some_and(|next| at.since_ms(next.at) >= SCALE_DOWN_WINDOW_MS) {
@@ -158,12 +158,12 @@ impl LoadHistory {
     /// Returns the peak needed instance count of the last minute, if the samples for that minute
     /// are complete.
     fn peak_need(&self, now: Time) -> Option<f64> {
-        let known = now.since_ms(self.samples.front()?.at) >= SCALE_DOWN_WINDOW_MS;
-        let complete = known && self.samples.iter().all(|seen| seen.complete);
+        let covers_window = now.since_ms(self.samples.front()?.at) >= SCALE_DOWN_WINDOW_MS;
+        let complete = covers_window && self.samples.iter().all(|sample| sample.complete);
         // The average does not reflect the most recent samples yet.
-        let need = |seen: &LoadSample| match now.since_ms(seen.at) < AVERAGE_WINDOW_MS {
-            true => seen.average.max(seen.need),
-            false => seen.average,
+        let need = |sample: &LoadSample| match now.since_ms(sample.at) < AVERAGE_WINDOW_MS {
+            true => sample.average.max(sample.need),
+            false => sample.average,
         };
         complete.then(|| self.samples.iter().map(need).fold(0.0, f64::max))
     }
@@ -212,28 +212,28 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
             ),
         }
     });
-    let own = policy.metric.as_ref().map(|Metric { name, target, .. }| {
-        let told = load.metric;
-        let shown = if told < 1e12 { format!("{told:.1}") } else { format!("{told:.1e}") };
-        (told / target, format!("{name} is {shown} (target {target} per instance)"))
+    let custom_metric = policy.metric.as_ref().map(|Metric { name, target, .. }| {
+        let value = load.metric;
+        let formatted = if value < 1e12 { format!("{value:.1}") } else { format!("{value:.1e}") };
+        (value / target, format!("{name} is {formatted} (target {target} per instance)"))
     });
-    each.chain(own).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
+    each.chain(custom_metric).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
 }
 
 /// Returns whether the autoscaler set the app's current instance count.
 pub fn was_autoscaled(record: &AppRecord) -> bool {
-    let own = |deed: &AuditEntry| matches!(deed, AuditEntry::Scaled { .. });
-    record.notes.iter().any(|note| note.at == record.app.version && own(&note.deed))
+    let is_scaled = |entry: &AuditEntry| matches!(entry, AuditEntry::Scaled { .. });
+    record.notes.iter().any(|note| note.at == record.app.version && is_scaled(&note.deed))
 }
 
 /// Returns whether any change supersedes a deployment without force, which is true of autoscaling
 /// deployments.
 pub fn is_preemptible(state: &State, id: &DeploymentId) -> bool {
     let Some(deployment) = state.deployments.get(id) else { return false };
-    let own =
+    let is_autoscaled =
         |record: &AppRecord| record.app.version == deployment.version && was_autoscaled(record);
     state.level >= level::JOBS
-        && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(own))
+        && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(is_autoscaled))
 }
 
 /// Returns whether a user recently set the instance count.
@@ -303,9 +303,9 @@ mod tests {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         // One hour of load with a ten-minute period.
         world.rate(3600, |second| 250.0 + 200.0 * (second / 600.0 * std::f64::consts::TAU).sin());
-        let turns =
+        let reversals =
             world.changes.windows(3).filter(|of| (of[0].1 < of[1].1) != (of[1].1 < of[2].1));
-        assert!(turns.count() <= 12, "{:?}", world.changes);
+        assert!(reversals.count() <= 12, "{:?}", world.changes);
         // The load fluctuates around the capacity of two instances.
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.rate(3600, |second| if (second as u64).is_multiple_of(3) { 235.0 } else { 185.0 });

@@ -190,13 +190,13 @@ fn variable_name(key: &str) -> String {
     let mut name = String::new();
     let mut replaced = false;
     for c in key.chars() {
-        let plain = c.is_ascii_alphanumeric() || c == '_';
-        if plain {
+        let is_allowed = c.is_ascii_alphanumeric() || c == '_';
+        if is_allowed {
             name.push(c.to_ascii_uppercase());
         } else if !replaced {
             name.push('_');
         }
-        replaced = !plain;
+        replaced = !is_allowed;
     }
     name
 }
@@ -206,8 +206,8 @@ fn variable_name(key: &str) -> String {
 fn decimal(value: u64, unit: u64) -> String {
     let millionths = (u128::from(value) * 1_000_000 + u128::from(unit) / 2) / u128::from(unit);
     let fraction = format!("{:06}", millionths % 1_000_000);
-    let kept = fraction.trim_end_matches('0');
-    format!("{}.{}", millionths / 1_000_000, if kept.is_empty() { "0" } else { kept })
+    let trimmed = fraction.trim_end_matches('0');
+    format!("{}.{}", millionths / 1_000_000, if trimmed.is_empty() { "0" } else { trimmed })
 }
 
 /// Builds an instance's assignment, or returns `None` if it has no task. `app` is the definition
@@ -229,15 +229,15 @@ pub fn assignments_on(state: &State, agent_id: &AgentId) -> Vec<Assignment> {
     state
         .tasks_on(agent_id)
         .filter_map(|(instance, _)| {
-            let mut told = assignment(state.assigned_app(instance)?, instance)?;
+            let mut task_assignment = assignment(state.assigned_app(instance)?, instance)?;
             if enforces_role(state, &instance.app_id) {
-                let containers = told.spec.pod.iter_mut().map(|container| &mut container.spec.env);
-                for env in containers.chain([&mut told.spec.env]) {
-                    let known = env.iter_mut().filter(|(name, _)| name == ENFORCES_ROLE);
-                    known.for_each(|(_, value)| *value = "TRUE".into());
+                let containers = task_assignment.spec.pod.iter_mut().map(|container| &mut container.spec.env);
+                for env in containers.chain([&mut task_assignment.spec.env]) {
+                    let entries = env.iter_mut().filter(|(name, _)| name == ENFORCES_ROLE);
+                    entries.for_each(|(_, value)| *value = "TRUE".into());
                 }
             }
-            Some(told)
+            Some(task_assignment)
         })
         .collect()
 }
@@ -256,17 +256,17 @@ fn shared_memory(info: Option<&LinuxInfo>) -> Option<(String, String)> {
 }
 
 /// Returns an app's Docker options plus the `/dev/shm` size from `linuxInfo`.
-fn with_shared_memory(given: &[(String, String)], app: &App) -> Vec<(String, String)> {
+fn with_shared_memory(parameters: &[(String, String)], app: &App) -> Vec<(String, String)> {
     let info = app.container.as_ref().and_then(|container| container.linux_info.as_ref());
     let size = shared_memory(info);
     // The app's own options come later, so they override this size.
-    size.into_iter().chain(given.iter().cloned()).collect()
+    size.into_iter().chain(parameters.iter().cloned()).collect()
 }
 
 fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
-    let kept = instance.reservation.as_ref().map_or(&[][..], |r| &r.volumes);
+    let local_volumes = instance.reservation.as_ref().map_or(&[][..], |r| &r.volumes);
     if let Some(pod) = &app.pod {
-        return pod::spec(app, pod, kept, task);
+        return pod::spec(app, pod, local_volumes, task);
     }
     let docker = app.container.as_ref().and_then(|c| c.docker.as_ref());
     let limits = app.resource_limits.unwrap_or_default();
@@ -299,7 +299,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         fetch: app.fetch.clone(),
         readiness: readiness(app, task),
         check: app.check.clone(),
-        local_volumes: kept.to_vec(),
+        local_volumes: local_volumes.to_vec(),
         pod: Vec::new(),
         secrets: app.task_secrets(),
         alone: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
@@ -312,12 +312,12 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
 
 /// Pairs each device that the app requests with the device allocated to the task.
 fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
-    let told = |(wanted, held): (DeviceRequest, &HeldDevice)| TaskDevice {
-        id: wanted.id,
-        held: held.clone(),
-        path: wanted.path,
+    let to_task_device = |(request, allocated): (DeviceRequest, &HeldDevice)| TaskDevice {
+        id: request.id,
+        held: allocated.clone(),
+        path: request.path,
     };
-    app.devices().into_iter().zip(&task.devices).map(told).collect()
+    app.devices().into_iter().zip(&task.devices).map(to_task_device).collect()
 }
 
 /// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
@@ -340,10 +340,10 @@ fn exit_policy(instance: &Instance) -> ExitPolicy {
 }
 
 /// The upper limit of a resource: the requested amount if no limit is given.
-fn limit(given: Option<Limit>, request: u64) -> Option<u64> {
-    match given {
+fn limit(configured: Option<Limit>, request: u64) -> Option<u64> {
+    match configured {
         Some(Limit::Unlimited) => None,
-        Some(Limit::At(most)) => Some(most),
+        Some(Limit::At(max)) => Some(max),
         None => Some(request),
     }
 }

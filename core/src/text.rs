@@ -49,8 +49,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, NotText
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(Cow::Owned(text)),
         _ => {
-            let whole = char::decode_utf16(units).map_while(Result::ok);
-            Err(NotText::Encoding { line: line_after(whole.map(u32::from)) })
+            let valid_prefix = char::decode_utf16(units).map_while(Result::ok);
+            Err(NotText::Encoding { line: line_after(valid_prefix.map(u32::from)) })
         }
     }
 }
@@ -77,8 +77,8 @@ fn normalize_spaces(text: &str) -> String {
             _ => {}
         }
         escaped = quote == Some('"') && character == '\\' && !escaped;
-        let plain = quote.is_none() && is_special_space(character);
-        out.push(if plain { ' ' } else { character });
+        let replace = quote.is_none() && is_special_space(character);
+        out.push(if replace { ' ' } else { character });
     }
     out
 }

@@ -3,13 +3,13 @@
 /// Maximum number of wrong, missing, extra or transposed letters.
 const EDIT_DISTANCE_MAX: usize = 2;
 
-/// Returns the known name closest to `word`, ignoring case, if it is close enough.
-pub fn closest_match<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let word = word.to_lowercase();
-    let slips = |known: &str| strsim::osa_distance(&word, &known.to_lowercase());
-    let near = known.into_iter().map(|known| (slips(known), known));
-    let (slips, known) = near.min_by_key(|(slips, _)| *slips)?;
-    (slips <= EDIT_DISTANCE_MAX && slips * 2 < known.chars().count()).then_some(known)
+/// Returns the known name closest to `input`, ignoring case, if it is close enough.
+pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let input = input.to_lowercase();
+    let slips = |candidates: &str| strsim::osa_distance(&input, &candidates.to_lowercase());
+    let distances = candidates.into_iter().map(|candidates| (slips(candidates), candidates));
+    let (slips, candidates) = distances.min_by_key(|(slips, _)| *slips)?;
+    (slips <= EDIT_DISTANCE_MAX && slips * 2 < candidates.chars().count()).then_some(candidates)
 }
 
 #[cfg(test)]
@@ -18,8 +18,8 @@ mod tests {
 
     #[test]
     fn typos_match_and_other_words_do_not() {
-        let known = ["command", "cpus", "mem"];
-        for (word, expected) in [
+        let candidates = ["command", "cpus", "mem"];
+        for (input, expected) in [
             ("comand", Some("command")),
             ("Command", Some("command")),
             ("cpsu", Some("cpus")),
@@ -28,7 +28,7 @@ mod tests {
             ("id", None),
             ("", None),
         ] {
-            assert_eq!(closest_match(word, known), expected, "{word}");
+            assert_eq!(closest_match(input, candidates), expected, "{input}");
         }
     }
 }

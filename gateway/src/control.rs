@@ -49,15 +49,15 @@ pub fn main(run_dir: &Path) -> i32 {
     // 53.
     let _ = nix::sys::prctl::set_name(c"bramble-gateway");
     // The shell's default limit is too low for a proxy: each connection needs two descriptors.
-    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+    if let Ok((_, hard_limit)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit);
     }
     let socket = run_dir.join(GATEWAY_SOCKET);
     // If the handover fails, the gateway binds new sockets instead.
     let inherited = handover::take_over(&socket).unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = runtime.and_then(|runtime| runtime.block_on(serve(run_dir, &socket, inherited)));
-    match ended {
+    let result = runtime.and_then(|runtime| runtime.block_on(serve(run_dir, &socket, inherited)));
+    match result {
         Ok(()) => 0,
         Err(error) => {
             eprintln!("bramble gateway: {}: {error}", socket.display());
@@ -80,8 +80,8 @@ struct Peer(tokio::sync::Mutex<OwnedWriteHalf>);
 
 impl Peer {
     /// Sends a message. Errors are ignored because a disconnected peer needs no response.
-    async fn send(&self, said: &FromGateway) {
-        let _ = write_frame(&mut *self.0.lock().await, said).await;
+    async fn send(&self, message: &FromGateway) {
+        let _ = write_frame(&mut *self.0.lock().await, message).await;
     }
 }
 
@@ -104,19 +104,19 @@ impl Gateway {
         predecessor: Option<UnixStream>,
     ) -> Self {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
-        let (told, followed) = <_>::default();
+        let (received_table, followed) = <_>::default();
         let certificates = BTreeMap::new();
         let mut gateway = Self {
             dns,
             services,
-            received_table: told,
+            received_table: received_table,
             assembler: followed,
             certificates,
             predecessor,
         };
-        if let Some(HandoverState { table, number, machine, certificates }) = knowledge {
+        if let Some(HandoverState { table, number, machine: node, certificates }) = knowledge {
             gateway.set_certificates(certificates);
-            gateway.services.sources.send_modify(|sources| sources.node = machine);
+            gateway.services.sources.send_modify(|sources| sources.node = node);
             gateway.set_table(table, number);
         }
         gateway
@@ -135,23 +135,23 @@ impl Gateway {
     }
 
     fn snapshot(&self) -> HandoverState {
-        let Sources { table, version: number, node: machine } =
+        let Sources { table, version: number, node } =
             self.services.sources.borrow().clone();
-        HandoverState { table, number, machine, certificates: self.certificates.clone() }
+        HandoverState { table, number, machine: node, certificates: self.certificates.clone() }
     }
 
     /// Applies a message from the agent and forwards it to the previous gateway.
-    async fn handle_message(&mut self, said: ToGateway) {
+    async fn handle_message(&mut self, message: ToGateway) {
         if let Some(predecessor) = &mut self.predecessor {
-            let passing = timeout(PREDECESSOR_WRITE_TIMEOUT, write_frame(predecessor, &said));
+            let passing = timeout(PREDECESSOR_WRITE_TIMEOUT, write_frame(predecessor, &message));
             if !matches!(passing.await, Ok(Ok(()))) {
                 self.predecessor = None;
             }
         }
-        match said {
-            ToGateway::Services(news) => {
-                let number = news.number;
-                let Some(table) = self.assembler.push(&self.received_table, news) else { return };
+        match message {
+            ToGateway::Services(update) => {
+                let number = update.number;
+                let Some(table) = self.assembler.push(&self.received_table, update) else { return };
                 self.received_table = table.clone();
                 // A newly started agent sends its stale table as version 0 until it has a session
                 // with the leader. That table must not replace a versioned table.
@@ -160,11 +160,11 @@ impl Gateway {
                 }
             }
             ToGateway::Certificates(all) if !all.is_empty() => self.set_certificates(all),
-            ToGateway::Machine(machine) => self.services.sources.send_modify(|sources| {
+            ToGateway::Machine(node) => self.services.sources.send_modify(|sources| {
                 // A newly started agent does not know the node's address yet, so retain the
                 // previous address.
-                let reach = machine.reach.or(sources.node.reach);
-                sources.node = NodeNetwork { reach, ..machine };
+                let reach = node.reach.or(sources.node.reach);
+                sources.node = NodeNetwork { reach, ..node };
             }),
             _ => {}
         }
@@ -173,7 +173,7 @@ impl Gateway {
 
 async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result<()> {
     let listener = listen(socket)?;
-    let own = fs::metadata(socket)?;
+    let socket_metadata = fs::metadata(socket)?;
     let Inherited { sockets, state: knowledge, stream } = heritage;
     let predecessor = stream.and_then(|stream| {
         stream.set_nonblocking(true).ok()?;
@@ -181,7 +181,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
     });
     let mut gateway = Gateway::new(run_dir, knowledge, predecessor);
     let mut listeners = Listeners::new(gateway.dns.clone(), sockets);
-    let (says, mut said) = mpsc::channel(16);
+    let (events_tx, mut events) = mpsc::channel(16);
     let mut agent: Option<Arc<Peer>> = None;
     let mut peers = 0_u32;
     let mut alone_since = Instant::now();
@@ -196,15 +196,15 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                     continue;
                 };
                 peers += 1;
-                tokio::spawn(read_peer(stream, says.clone()));
+                tokio::spawn(read_peer(stream, events_tx.clone()));
             }
-            Some(said) = said.recv() => match said {
+            Some(events) = events.recv() => match events {
                 PeerEvent::Disconnected => {
                     peers -= 1;
                     alone_since = Instant::now();
                 }
-                PeerEvent::Frame(ToGateway::Names(wanted), peer) => {
-                    listeners.set_addresses(wanted);
+                PeerEvent::Frame(ToGateway::Names(desired), peer) => {
+                    listeners.set_addresses(desired);
                     peer.send(&listeners.status()).await;
                     // Report the current state, because it may have changed before the agent
                     // connected.
@@ -225,12 +225,12 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                     listeners.close();
                     break None;
                 }
-                PeerEvent::Frame(said @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
-                    let with_log = said == ToGateway::Traffic;
+                PeerEvent::Frame(events @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
+                    let with_log = events == ToGateway::Traffic;
                     let traffic = Box::new(gateway.services.traffic(with_log));
                     peer.send(&FromGateway::Traffic(traffic)).await;
                 }
-                PeerEvent::Frame(said, _) => gateway.handle_message(said).await,
+                PeerEvent::Frame(events, _) => gateway.handle_message(events).await,
             },
             Ok(()) = gateway.services.occupied.changed() => {
                 let occupied = gateway.services.occupied.borrow_and_update().clone();
@@ -262,7 +262,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
         }
     };
     // Leave the socket file in place if a successor has already bound its own socket at this path.
-    if fs::metadata(socket).is_ok_and(|now| is_same_file(&now, &own)) {
+    if fs::metadata(socket).is_ok_and(|now| is_same_file(&now, &socket_metadata)) {
         let _ = fs::remove_file(socket);
     }
     drop(listener);
@@ -278,24 +278,24 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
 async fn drain(mut gateway: Gateway, successor: std::os::unix::net::UnixStream) {
     let stream = successor.set_nonblocking(true).and_then(|()| UnixStream::from_std(successor));
     gateway.services.start_draining();
-    let ended = gateway.services.drained(CONNECTION_DRAIN_TIMEOUT);
-    let Ok(mut stream) = stream else { return ended.await };
-    tokio::pin!(ended);
+    let drained = gateway.services.drained(CONNECTION_DRAIN_TIMEOUT);
+    let Ok(mut stream) = stream else { return drained.await };
+    tokio::pin!(drained);
     loop {
         tokio::select! {
-            () = &mut ended => return,
-            said = read_frame::<ToGateway>(&mut stream) => match said {
-                Ok(Some(said)) => gateway.handle_message(said).await,
+            () = &mut drained => return,
+            message = read_frame::<ToGateway>(&mut stream) => match message {
+                Ok(Some(message)) => gateway.handle_message(message).await,
                 // The successor has exited too.
-                _ => return ended.await,
+                _ => return drained.await,
             }
         }
     }
 }
 
-fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
+fn is_same_file(first: &fs::Metadata, other: &fs::Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;
-    (one.dev(), one.ino()) == (other.dev(), other.ino())
+    (first.dev(), first.ino()) == (other.dev(), other.ino())
 }
 
 fn listen(socket: &Path) -> io::Result<UnixListener> {
@@ -314,19 +314,19 @@ fn has_tasks(run_dir: &Path) -> bool {
 }
 
 /// Forwards a peer's messages to the main loop until the peer disconnects.
-async fn read_peer(stream: UnixStream, says: mpsc::Sender<PeerEvent>) {
-    let whole = stream.as_fd().try_clone_to_owned();
+async fn read_peer(stream: UnixStream, events_tx: mpsc::Sender<PeerEvent>) {
+    let duplicate_fd = stream.as_fd().try_clone_to_owned();
     let (mut receive, send) = stream.into_split();
     let peer = Arc::new(Peer(send.into()));
     while let Ok(Some(frame)) = read_frame::<ToGateway>(&mut receive).await {
-        let said = match (&frame, &whole) {
-            (ToGateway::HandOver, Ok(whole)) => match whole.try_clone().and_then(into_blocking) {
-                Ok(whole) => PeerEvent::HandOver(whole),
+        let event = match (&frame, &duplicate_fd) {
+            (ToGateway::HandOver, Ok(duplicate_fd)) => match duplicate_fd.try_clone().and_then(into_blocking) {
+                Ok(duplicate_fd) => PeerEvent::HandOver(duplicate_fd),
                 Err(_) => break,
             },
             _ => PeerEvent::Frame(frame, peer.clone()),
         };
-        let last = matches!(said, PeerEvent::HandOver(_));
+        let last = matches!(event, PeerEvent::HandOver(_));
         if last {
             // Dropping the write half would otherwise shut down the stream.
             if let Some(peer) = Arc::into_inner(peer) {
@@ -334,14 +334,14 @@ async fn read_peer(stream: UnixStream, says: mpsc::Sender<PeerEvent>) {
             }
             // Both handles of the stream are now in blocking mode, so another read here would stall
             // the whole process.
-            let _ = says.send(said).await;
+            let _ = events_tx.send(event).await;
             return;
         }
-        if says.send(said).await.is_err() {
+        if events_tx.send(event).await.is_err() {
             return;
         }
     }
-    let _ = says.send(PeerEvent::Disconnected).await;
+    let _ = events_tx.send(PeerEvent::Disconnected).await;
 }
 
 /// Converts the stream to blocking mode, for writing without a runtime.
@@ -381,17 +381,17 @@ mod tests {
                 Err(_) => tokio::task::yield_now().await,
             }
         };
-        for news in ServiceUpdate::between(None, &table(&["a"])) {
-            let news = ServiceUpdate { number: 7, ..news };
-            write_frame(&mut agent, &ToGateway::Services(news)).await.expect("it listens");
+        for update in ServiceUpdate::between(None, &table(&["a"])) {
+            let update = ServiceUpdate { number: 7, ..update };
+            write_frame(&mut agent, &ToGateway::Services(update)).await.expect("it listens");
         }
         write_frame(&mut agent, &ToGateway::Names(Vec::new())).await.expect("it listens");
         // Messages are handled in order, so this response means that the table was applied.
         read_frame::<FromGateway>(&mut agent).await.expect("an answer");
         let path = socket.clone();
-        let taken = tokio::task::spawn_blocking(move || handover::take_over(&path)).await;
+        let takeover = tokio::task::spawn_blocking(move || handover::take_over(&path)).await;
         let Inherited { state: knowledge, stream, .. } =
-            taken.expect("it ends").expect("it hands over");
+            takeover.expect("it ends").expect("it hands over");
         let knowledge = knowledge.expect("what it knew");
         assert_eq!((knowledge.table, knowledge.number), (table(&["a"]), 7));
         assert!(stream.is_some(), "the previous gateway expects further updates");

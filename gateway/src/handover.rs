@@ -111,11 +111,11 @@ pub(crate) fn hand_over(
     let addresses = sockets.iter().map(|sockets| sockets.address).collect();
     stream.write_all(&codec::to_frame(&FromGateway::HandsOver(addresses))?)?;
     let all: Vec<RawFd> =
-        sockets.iter().flat_map(|one| [one.udp.as_raw_fd(), one.tcp.as_raw_fd()]).collect();
+        sockets.iter().flat_map(|pair| [pair.udp.as_raw_fd(), pair.tcp.as_raw_fd()]).collect();
     if !all.is_empty() {
-        let rights = [ControlMessage::ScmRights(&all)];
+        let control_messages = [ControlMessage::ScmRights(&all)];
         let parts = [IoSlice::new(&[0])];
-        sendmsg::<()>(stream.as_raw_fd(), &parts, &rights, MsgFlags::empty(), None)
+        sendmsg::<()>(stream.as_raw_fd(), &parts, &control_messages, MsgFlags::empty(), None)
             .map_err(io::Error::from)?;
     }
     stream.write_all(&codec::to_frame(&FromGateway::Knows(Box::new(knowledge)))?)?;

@@ -38,9 +38,9 @@ impl Listeners {
     }
 
     /// Listens on these addresses and closes all other listeners.
-    pub fn set_addresses(&mut self, wanted: Vec<DnsListener>) {
-        self.open.retain(|_, listener| wanted.contains(&listener.at));
-        self.desired = wanted;
+    pub fn set_addresses(&mut self, desired: Vec<DnsListener>) {
+        self.open.retain(|_, listener| desired.contains(&listener.at));
+        self.desired = desired;
         self.bind_missing();
         self.inherited.clear();
         self.dns.set_own_addresses(self.open.keys().copied().collect());
@@ -73,8 +73,8 @@ impl Listeners {
     /// Returns the report for the agent: which addresses the gateway has bound, and which are in
     /// use by other processes.
     pub fn status(&self) -> FromGateway {
-        let taken = self.desired.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
-        FromGateway::Listens { at: self.open.keys().copied().collect(), taken: taken.collect() }
+        let in_use = self.desired.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
+        FromGateway::Listens { at: self.open.keys().copied().collect(), taken: in_use.collect() }
     }
 
     /// Stops serving and returns the sockets, with their queued requests intact.
@@ -89,8 +89,8 @@ impl Listeners {
 
 fn listener(at: DnsListener, dns: &Arc<Dns>, inherited: &mut Vec<Sockets>) -> io::Result<Listener> {
     let address = SocketAddr::new(at.ip, DNS_PORT);
-    let known = inherited.iter().position(|sockets| sockets.address == address);
-    let (udp, tcp): (OwnedFd, OwnedFd) = match known.map(|known| inherited.swap_remove(known)) {
+    let index = inherited.iter().position(|sockets| sockets.address == address);
+    let (udp, tcp): (OwnedFd, OwnedFd) = match index.map(|index| inherited.swap_remove(index)) {
         Some(Sockets { udp, tcp, .. }) => (udp, tcp),
         None => (bind(address, Type::DGRAM)?.into(), bind(address, Type::STREAM)?.into()),
     };

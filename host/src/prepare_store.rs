@@ -121,11 +121,11 @@ mod tests {
             let file = File::create(store.path().join(LOCK_FILE)).unwrap();
             Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| error)
         };
-        let held = lock().unwrap();
+        let guard = lock().unwrap();
         let closing = std::thread::spawn(move || {
             // Simulate a slow close that stays well below the timeout.
             sleep(10 * POLL_INTERVAL);
-            drop(held);
+            drop(guard);
         });
         prepare_store(store.path()).unwrap();
         assert!(lock().is_ok(), "the lock is still held");

@@ -81,22 +81,22 @@ impl SealingKey {
         SealingKey(LessSafeKey::new(UnboundKey::from(key)))
     }
 
-    /// Encrypts `plain` for `context` with a random 96-bit nonce, which allows billions of values
+    /// Encrypts `plaintext` for `context` with a random 96-bit nonce, which allows billions of values
     /// before a nonce repeats.
     ///
     /// # Errors
     /// When the system provides no randomness.
-    pub fn seal(&self, context: &[&str], plain: &[u8]) -> Result<Sealed, SealError> {
+    pub fn seal(&self, context: &[&str], plaintext: &[u8]) -> Result<Sealed, SealError> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(|_| SealError::Randomness)?;
-        let mut body = plain.to_vec();
+        let mut body = plaintext.to_vec();
         self.0
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(associated_data(context)),
                 &mut body,
             )
-            .map_err(|_| SealError::Seal { bytes: plain.len() })?;
+            .map_err(|_| SealError::Seal { bytes: plaintext.len() })?;
         let mut sealed = Vec::with_capacity(1 + NONCE_LEN + body.len());
         sealed.push(FORMAT_VERSION);
         sealed.extend_from_slice(&nonce);
@@ -114,12 +114,12 @@ impl SealingKey {
         let (nonce, body) = rest.split_at_checked(NONCE_LEN).ok_or_else(failed)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| failed())?;
         let mut body = body.to_vec();
-        let plain = self
+        let plaintext_len = self
             .0
             .open_in_place(nonce, Aad::from(associated_data(context)), &mut body)
             .map_err(|_| failed())?
             .len();
-        body.truncate(plain);
+        body.truncate(plaintext_len);
         Ok(Secret::new(body))
     }
 }
@@ -166,13 +166,13 @@ mod tests {
 
     #[test]
     fn a_passphrase_key_requires_the_same_salt_and_rounds() {
-        let word = |text: &str| Secret::new(text.as_bytes().to_vec());
+        let passphrase = |text: &str| Secret::new(text.as_bytes().to_vec());
         let rounds = |n| NonZeroU32::new(n).expect("some");
-        let sealed = SealingKey::from_passphrase(&word("a"), b"salt", rounds(3))
+        let sealed = SealingKey::from_passphrase(&passphrase("a"), b"salt", rounds(3))
             .seal(&[], b"x")
             .expect("seals");
         let open = |text, salt: &[u8], n| {
-            SealingKey::from_passphrase(&word(text), salt, rounds(n)).open(&[], &sealed).is_ok()
+            SealingKey::from_passphrase(&passphrase(text), salt, rounds(n)).open(&[], &sealed).is_ok()
         };
         assert!(open("a", b"salt", 3));
         assert!(!open("b", b"salt", 3) && !open("a", b"tlas", 3) && !open("a", b"salt", 4));

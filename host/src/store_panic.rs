@@ -38,13 +38,13 @@ impl Drop for OpeningStore {
 pub fn restart_on_unreadable_store() {
     let default = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        let in_sled = panic.location().is_some_and(|place| place.file().contains("sled-"));
+        let in_sled = panic.location().is_some_and(|location| location.file().contains("sled-"));
         if let Some(store) = OPENING.take().filter(|_| in_sled)
             && fs::File::create_new(store.join(MARKER)).is_ok()
-            && let Ok(program) = env::current_exe()
+            && let Ok(binary) = env::current_exe()
         {
             tracing::error!(store = %store.display(), "sled cannot read a store; restarting to set it aside");
-            let error = Command::new(program).args(env::args_os().skip(1)).exec();
+            let error = Command::new(binary).args(env::args_os().skip(1)).exec();
             tracing::error!(%error, "failed to restart");
         }
         default(panic);

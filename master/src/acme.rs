@@ -97,8 +97,8 @@ impl Acme {
     /// Returns the certificates that gateways serve, with the last order error for each host.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let present = self.dispatcher.certificates().subscribe().borrow().clone();
-        let refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        let one = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let to_view = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
             let (origin, secret) = match origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
                 Origin::Acme => ("acme", None),
@@ -110,28 +110,28 @@ impl Acme {
                 origin: origin.into(),
                 secret,
                 valid_until: until.map(|seconds| timestamp::format(Time(seconds * 1000))),
-                problem: refused.get(host).map(|refusal| refusal.reason.clone()),
+                problem: failures.get(host).map(|failure| failure.reason.clone()),
             }
         };
-        present.iter().filter(|(host, _)| *host != API_HOST).map(one).collect()
+        present.iter().filter(|(host, _)| *host != API_HOST).map(to_view).collect()
     }
 
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
     pub async fn run(&self, stop: CancellationToken) {
         let Some(server) = &self.server else { return };
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let orders = async {
+        let order_loop = async {
             let mut present = self.dispatcher.certificates().subscribe();
             loop {
-                let known = present.borrow_and_update().clone();
-                let wait = match self.next(&known) {
+                let current = present.borrow_and_update().clone();
+                let wait = match self.next(&current) {
                     NextAction::Order(host) => {
                         if let Some(certificate) = self.try_order(server, &host).await {
                             // Wait until the certificate is in use, or it would be ordered again.
-                            let shown = present.wait_for(|present| {
-                                present.get(&host).is_some_and(|(_, one)| *one == certificate)
+                            let published = present.wait_for(|present| {
+                                present.get(&host).is_some_and(|(_, served)| *served == certificate)
                             });
-                            let _ = timeout(BACKOFF_MIN, shown).await;
+                            let _ = timeout(BACKOFF_MIN, published).await;
                         }
                         continue;
                     }
@@ -145,29 +145,29 @@ impl Acme {
         };
         tokio::select! {
             () = stop.cancelled() => {}
-            () = orders => {}
+            () = order_loop => {}
         }
         self.dispatcher.clear_challenge();
     }
 
     fn next(&self, present: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
-        let mut refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        refused.retain(|host, _| present.contains_key(host));
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|host, _| present.contains_key(host));
         let now = i64::try_from(self.store.now().0 / 1000).unwrap_or_default();
-        let mut look = POLL_INTERVAL;
+        let mut next_poll = POLL_INTERVAL;
         for (host, (origin, certificate)) in present {
             let renewal = match origin {
                 Origin::Cluster if can_be_certified(host) => Duration::ZERO,
                 Origin::Secret(_) | Origin::Cluster => continue,
                 Origin::Acme => due_in(certificate, now),
             };
-            let refused = refused.get(host).map(|refusal| refusal.retry_at - Instant::now());
-            match renewal.max(refused.unwrap_or_default()) {
+            let failures = failures.get(host).map(|failure| failure.retry_at - Instant::now());
+            match renewal.max(failures.unwrap_or_default()) {
                 Duration::ZERO => return NextAction::Order(host.clone()),
-                wait => look = look.min(wait),
+                wait => next_poll = next_poll.min(wait),
             }
         }
-        NextAction::Wait(look)
+        NextAction::Wait(next_poll)
     }
 
     /// Orders a certificate, stores it and returns it. Schedules a retry on failure.
@@ -183,22 +183,22 @@ impl Acme {
             Ok(Err(error)) => Err(error),
             Err(_) => Err(OrderError::Timeout),
         };
-        let mut refused = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures_by_host = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let error = match done {
             Ok(certificate) => {
                 tracing::info!(host, "ACME certificate issued");
-                refused.remove(host);
+                failures_by_host.remove(host);
                 return Some(certificate);
             }
             Err(error) => error,
         };
-        let failures = refused.get(host).map_or(0, |before| before.failures);
+        let failures = failures_by_host.get(host).map_or(0, |before| before.failures);
         let pause = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
         tracing::warn!(host, %error, seconds = pause.as_secs(), "failed to order ACME certificate, will retry");
         let again = Instant::now() + pause;
-        let refusal =
+        let failure =
             OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at: again };
-        refused.insert(host.into(), refusal);
+        failures_by_host.insert(host.into(), failure);
         None
     }
 
@@ -221,26 +221,26 @@ impl Acme {
                 .await;
             challenge.set_ready().await?;
         }
-        let patience = RetryPolicy::default().timeout(ORDER_TIMEOUT);
-        if order.poll_ready(&patience).await? != OrderStatus::Ready {
+        let retry_policy = RetryPolicy::default().timeout(ORDER_TIMEOUT);
+        if order.poll_ready(&retry_policy).await? != OrderStatus::Ready {
             // The reason is only available after fetching the authorization again.
             let order = account.order(order.url().to_string()).await?;
             return Err(OrderError::ChallengeFailed(challenge_error(order).await));
         }
         let key = order.finalize().await?;
-        let chain = order.poll_certificate(&patience).await?;
+        let chain = order.poll_certificate(&retry_policy).await?;
         Ok(Secret::new((chain + &key).into_bytes()))
     }
 
     /// Returns the cluster's account on this server, creating it on first use.
     async fn account(&self, server: &AcmeServer) -> Result<Account, OrderError> {
         let client = || Client::new(server.ca_file.as_deref()).map(Box::new);
-        let known = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
-        if let Some(known) = known {
-            let kept: StoredAccount = serde_json::from_slice(known.expose())?;
-            if kept.server == server.directory {
+        let secret = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
+        if let Some(secret) = secret {
+            let stored: StoredAccount = serde_json::from_slice(secret.expose())?;
+            if stored.server == server.directory {
                 let builder = Account::builder_with_http(client()?);
-                return Ok(builder.from_credentials(kept.account).await?);
+                return Ok(builder.from_credentials(stored.account).await?);
             }
         }
         let mail = server.email.as_ref().map(|mail| format!("mailto:{mail}"));
@@ -254,8 +254,8 @@ impl Acme {
         };
         let builder = Account::builder_with_http(client()?);
         let (account, credentials) = builder.create(&new, server.directory.clone(), None).await?;
-        let kept = StoredAccount { server: server.directory.clone(), account: credentials };
-        self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&kept)?)).await?;
+        let stored = StoredAccount { server: server.directory.clone(), account: credentials };
+        self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&stored)?)).await?;
         Ok(account)
     }
 }
@@ -289,7 +289,7 @@ fn can_be_certified(host: &str) -> bool {
 async fn challenge_error(mut order: instant_acme::Order) -> String {
     let mut authorizations = order.authorizations();
     while let Some(Ok(authorization)) = authorizations.next().await {
-        let errors = authorization.challenges.iter().filter_map(|one| one.error.as_ref());
+        let errors = authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
         if let Some(error) = errors.map(ToString::to_string).next() {
             return error;
         }

@@ -155,11 +155,11 @@ impl Artifacts {
     /// The artifact does not exist or cannot be removed.
     pub fn remove(&self, path: &ArtifactPath) -> Result<(), ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = self.file_path(path);
-        let length = existing(&place).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
-        fs::remove_file(&place).map_err(io_error("remove"))?;
+        let file_path = self.file_path(path);
+        let length = existing(&file_path).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
+        fs::remove_file(&file_path).map_err(io_error("remove"))?;
         self.release(counted(length));
-        let above = place.ancestors().skip(1).take_while(|above| *above != self.files);
+        let above = file_path.ancestors().skip(1).take_while(|above| *above != self.files);
         for directory in above {
             // Stop at the first directory that is not empty.
             if fs::remove_dir(directory).is_err() {
@@ -189,18 +189,18 @@ impl Artifacts {
     /// Moves a completed upload to its path. Returns whether it replaced an existing artifact.
     fn commit(&self, from: &Path, path: &ArtifactPath) -> Result<bool, ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = self.file_path(path);
-        let parent = place.parent().unwrap_or(&self.files);
-        let taken = |error: io::Error| match error.kind() {
+        let destination = self.file_path(path);
+        let parent = destination.parent().unwrap_or(&self.files);
+        let map_conflict = |error: io::Error| match error.kind() {
             io::ErrorKind::NotADirectory
             | io::ErrorKind::IsADirectory
             | io::ErrorKind::AlreadyExists
             | io::ErrorKind::DirectoryNotEmpty => ArtifactError::Taken(path.clone()),
             _ => ArtifactError::Io { doing: "store", source: error },
         };
-        fs::create_dir_all(parent).map_err(taken)?;
-        let replaced = existing(&place);
-        fs::rename(from, &place).map_err(taken)?;
+        fs::create_dir_all(parent).map_err(map_conflict)?;
+        let replaced = existing(&destination);
+        fs::rename(from, &destination).map_err(map_conflict)?;
         File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error("store"))?;
         self.release(replaced.map_or(0, counted));
         Ok(replaced.is_some())
@@ -242,13 +242,13 @@ impl Incoming {
             file.sync_all().await.map_err(io_error("write"))?;
         }
         let (store, from) = (self.store.clone(), self.path.clone());
-        let kept = tokio::task::spawn_blocking(move || store.commit(&from, &path)).await;
-        let kept = kept.map_err(|error| ArtifactError::Io {
+        let committed = tokio::task::spawn_blocking(move || store.commit(&from, &path)).await;
+        let committed = committed.map_err(|error| ArtifactError::Io {
             doing: "store",
             source: io::Error::other(error),
         })?;
-        self.committed = kept.is_ok();
-        kept
+        self.committed = committed.is_ok();
+        committed
     }
 }
 
@@ -266,9 +266,9 @@ fn counted(length: u64) -> u64 {
     length.max(FILE_BYTES_MIN)
 }
 
-/// Returns the length of the file at `place`, if it exists.
-fn existing(place: &Path) -> Option<u64> {
-    fs::metadata(place).ok().filter(fs::Metadata::is_file).map(|about| about.len())
+/// Returns the length of the file at `path`, if it exists.
+fn existing(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|about| about.len())
 }
 
 fn counted_below(dir: &Path) -> io::Result<u64> {
@@ -322,11 +322,11 @@ mod tests {
         assert!(put(&store, "a/b/c.txt", &[7; 10_000]).await.unwrap());
         assert_eq!(store.read(&path("a/b/c.txt")).await.unwrap().1, 10_000);
         assert_eq!(store.used.load(Ordering::Relaxed), 10_000);
-        for taken in ["a", "a/b", "a/b/c.txt/d"] {
-            let error = put(&store, taken, b"x").await.unwrap_err();
-            assert!(matches!(error, ArtifactError::Taken(_)), "{taken}: {error}");
-            let unknown = store.read(&path(taken)).await.unwrap_err();
-            assert!(matches!(unknown, ArtifactError::Unknown(_)), "{taken}: {unknown}");
+        for conflicting in ["a", "a/b", "a/b/c.txt/d"] {
+            let error = put(&store, conflicting, b"x").await.unwrap_err();
+            assert!(matches!(error, ArtifactError::Taken(_)), "{conflicting}: {error}");
+            let unknown = store.read(&path(conflicting)).await.unwrap_err();
+            assert!(matches!(unknown, ArtifactError::Unknown(_)), "{conflicting}: {unknown}");
         }
         let mut cut = store.begin().await.unwrap();
         cut.write(b"half").await.unwrap();

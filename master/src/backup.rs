@@ -134,8 +134,8 @@ impl Backups {
         let cluster = state.cluster.as_ref().ok_or(BackupError::NotBootstrapped)?;
         let (ca, token) = (self.authority.ca()?, self.authority.token()?);
         let shared = self.vault.share()?;
-        let known = shared.as_ref().map(|(id, _)| id);
-        if known != state.data_key.as_ref().map(|stored| &stored.id) {
+        let key_id = shared.as_ref().map(|(id, _)| id);
+        if key_id != state.data_key.as_ref().map(|stored| &stored.id) {
             return Err(BackupError::DataKeyChanged);
         }
         let backup = Backup {

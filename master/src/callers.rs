@@ -55,31 +55,31 @@ impl Callers {
     /// Registers a link that a node has opened.
     pub fn register(&self, node: &NodeId, connection: &Connection) {
         let mut links = self.links();
-        let known = links.entry(node.clone()).or_default();
-        known.retain(|caller| caller.connection.close_reason().is_none());
-        if known.len() < LINKS_MAX {
-            known.push(Caller { connection: connection.clone(), incarnation: 0 });
+        let callers = links.entry(node.clone()).or_default();
+        callers.retain(|caller| caller.connection.close_reason().is_none());
+        if callers.len() < LINKS_MAX {
+            callers.push(Caller { connection: connection.clone(), incarnation: 0 });
         }
     }
 
     /// Closes every link of a node.
-    pub fn disconnect(&self, node: &NodeId, dismissal: Dismissal) {
-        let ended = self.links().remove(node).unwrap_or_default();
-        ended.iter().for_each(|caller| dismissal.close(&caller.connection));
+    pub fn disconnect(&self, node: &NodeId, rejection: Dismissal) {
+        let removed = self.links().remove(node).unwrap_or_default();
+        removed.iter().for_each(|caller| rejection.close(&caller.connection));
     }
 
     /// Returns whether the process behind a link may act for its node, which requires that no other
     /// process does.
-    pub async fn accept_incarnation(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
-        if life == 0 {
+    pub async fn accept_incarnation(&self, node: &NodeId, incarnation: u64, link: &Connection) -> bool {
+        if incarnation == 0 {
             return true;
         }
-        let accepted = self.is_unique(node, life, link).await;
+        let accepted = self.is_unique(node, incarnation, link).await;
         if accepted {
             self.incarnations
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(node.clone(), life);
+                .insert(node.clone(), incarnation);
         }
         accepted
     }
@@ -89,26 +89,26 @@ impl Callers {
         self.incarnations.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
     }
 
-    async fn is_unique(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
-        let others = self.others(node, life, link);
+    async fn is_unique(&self, node: &NodeId, incarnation: u64, link: &Connection) -> bool {
+        let others = self.others(node, incarnation, link);
         if others.is_empty() {
             return true;
         }
         let clone = self.clones().get(node).copied();
-        if clone.is_some_and(|seen| seen.incarnation == life && seen.at.elapsed() < CLONE_CACHE_TTL)
+        if clone.is_some_and(|detected| detected.incarnation == incarnation && detected.at.elapsed() < CLONE_CACHE_TTL)
         {
             return false;
         }
         let Some(first) = responding_address(&others).await else {
             // The previous process died unnoticed. Close its links so that they do not block the
             // new process.
-            others.iter().for_each(|gone| gone.close(1u32.into(), b"another process took over"));
-            return self.others(node, life, link).is_empty();
+            others.iter().for_each(|stale| stale.close(1u32.into(), b"another process took over"));
+            return self.others(node, incarnation, link).is_empty();
         };
         let second = link.remote_address();
-        let seen = Clone { incarnation: life, first, second, at: Instant::now() };
-        let before = self.clones().insert(node.clone(), seen);
-        if before.is_none_or(|before| before.incarnation != life) {
+        let detected = Clone { incarnation, first, second, at: Instant::now() };
+        let before = self.clones().insert(node.clone(), detected);
+        if before.is_none_or(|before| before.incarnation != incarnation) {
             tracing::error!(node_id = %node, %first, %second,
                 "rejected a second host that uses this node's key (cloned disk?); run \
                  `bramble reset-identity` on the second host");
@@ -118,28 +118,28 @@ impl Callers {
 
     /// Returns the links of a node's other incarnations at other addresses. If there are none,
     /// records this incarnation for the node.
-    fn others(&self, node: &NodeId, life: u64, link: &Connection) -> Vec<Connection> {
+    fn others(&self, node: &NodeId, incarnation: u64, link: &Connection) -> Vec<Connection> {
         let mut links = self.links();
-        let known = links.entry(node.clone()).or_default();
-        known.retain(|caller| caller.connection.close_reason().is_none());
+        let callers = links.entry(node.clone()).or_default();
+        callers.retain(|caller| caller.connection.close_reason().is_none());
         // A node uses a single port, so a process at the same address has replaced the previous
         // process.
-        let here = link.remote_address();
+        let address = link.remote_address();
         let other = |caller: &&Caller| {
             caller.incarnation != 0
-                && caller.incarnation != life
-                && caller.connection.remote_address() != here
+                && caller.incarnation != incarnation
+                && caller.connection.remote_address() != address
         };
         let others: Vec<Connection> =
-            known.iter().filter(other).map(|caller| caller.connection.clone()).collect();
+            callers.iter().filter(other).map(|caller| caller.connection.clone()).collect();
         if !others.is_empty() {
             return others;
         }
         let id = link.stable_id();
-        if let Some(caller) = known.iter_mut().find(|c| c.connection.stable_id() == id) {
-            caller.incarnation = life;
-        } else if known.len() < LINKS_MAX {
-            known.push(Caller { connection: link.clone(), incarnation: life });
+        if let Some(caller) = callers.iter_mut().find(|c| c.connection.stable_id() == id) {
+            caller.incarnation = incarnation;
+        } else if callers.len() < LINKS_MAX {
+            callers.push(Caller { connection: link.clone(), incarnation });
         }
         others
     }
@@ -147,13 +147,13 @@ impl Callers {
     /// Returns the recently detected clones.
     pub fn cloned(&self, name: impl Fn(&NodeId) -> String) -> Vec<CloneView> {
         let mut clones = self.clones();
-        clones.retain(|_, seen| seen.at.elapsed() < CLONE_RETENTION);
-        let view = |(id, seen): (&NodeId, &Clone)| CloneView {
+        clones.retain(|_, clone| clone.at.elapsed() < CLONE_RETENTION);
+        let view = |(id, clone): (&NodeId, &Clone)| CloneView {
             id: id.to_string(),
             name: name(id),
-            address: seen.first.to_string(),
-            refused: seen.second.to_string(),
-            seconds_ago: seen.at.elapsed().as_secs(),
+            address: clone.first.to_string(),
+            refused: clone.second.to_string(),
+            seconds_ago: clone.at.elapsed().as_secs(),
         };
         clones.iter().map(view).collect()
     }

@@ -63,8 +63,8 @@ impl fmt::Debug for WallClock {
 fn host_time() -> Time {
     static OFFSET_S: OnceLock<i64> = OnceLock::new();
     let offset = *OFFSET_S.get_or_init(|| {
-        let given = std::env::var(OFFSET_VARIABLE).ok();
-        given.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
+        let variable = std::env::var(OFFSET_VARIABLE).ok();
+        variable.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
     });
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
@@ -162,26 +162,26 @@ impl ClusterClock {
     /// Records that this master became the leader.
     pub(crate) fn become_leader(&self) {
         let mut inner = self.lock();
-        let (known, read) = (inner.now(), self.wall.now());
+        let (cluster_time, read) = (inner.now(), self.wall.now());
         inner.awaits_wall &= read < EARLIEST_VALID_TIME;
-        let off = read.since_ms(known).max(known.since_ms(read));
+        let off = read.since_ms(cluster_time).max(cluster_time.since_ms(read));
         inner.wall_is_trusted =
             read >= EARLIEST_VALID_TIME && !(inner.synced && off > clock_skew_max_ms());
-        if read <= known {
+        if read <= cluster_time {
             if !inner.synced
                 && read >= EARLIEST_VALID_TIME
-                && known.since_ms(read) > clock_skew_max_ms()
+                && cluster_time.since_ms(read) > clock_skew_max_ms()
             {
                 tracing::warn!(
-                    ?known,
+                    ?cluster_time,
                     ?read,
                     "cluster time is more than a day ahead of the wall clock, keeping \
                      cluster time"
                 );
             }
-        } else if inner.synced && read.since_ms(known) > clock_skew_max_ms() {
+        } else if inner.synced && read.since_ms(cluster_time) > clock_skew_max_ms() {
             tracing::warn!(
-                ?known,
+                ?cluster_time,
                 ?read,
                 "wall clock is more than a day ahead of cluster time, ignoring the wall clock"
             );
@@ -239,10 +239,10 @@ mod tests {
         for wall in [RIGHT, Time(0), future.plus_ms(1)] {
             let clock = ClusterClock::new(settable(wall).1, future);
             clock.become_leader();
-            let began = clock.now();
-            assert_eq!(began, future.max(wall));
+            let initial = clock.now();
+            assert_eq!(initial, future.max(wall));
             pass(60).await;
-            assert_eq!(clock.now(), began.plus_ms(60_000), "it stands still at {wall:?}");
+            assert_eq!(clock.now(), initial.plus_ms(60_000), "it stands still at {wall:?}");
         }
     }
 

@@ -33,17 +33,17 @@ pub struct QueueEntry {
 
 impl QueueEntry {
     /// Records that an instance fits none of the `offers`.
-    pub fn refuse(&mut self, refused: &Unplaced, offers: &[Offer], now: Time) {
+    pub fn refuse(&mut self, unplaced: &Unplaced, offers: &[Offer], now: Time) {
         let looked_at = offers.len() as u64;
         self.processed_offers += looked_at;
         self.unused_offers += looked_at;
         if looked_at > 0 {
             self.last_unused_at = Some(now);
         }
-        for (reason, count) in first_reasons(&refused.per_agent) {
+        for (reason, count) in first_reasons(&unplaced.per_agent) {
             *self.declined.entry(reason).or_default() += count;
         }
-        self.last = refused.per_agent.clone();
+        self.last = unplaced.per_agent.clone();
         self.last_offers = offers.to_vec();
     }
 
@@ -90,7 +90,7 @@ mod tests {
     fn an_offer_is_declined_by_its_first_reason_alone() {
         let cpus = Reason::InsufficientCpus { need_milli: 2, free_milli: 1 };
         let memory = Reason::InsufficientMemory { need_bytes: 2, free_bytes: 1 };
-        let refused = Unplaced {
+        let unplaced = Unplaced {
             instance_id: InstanceId::new("i"),
             app_id: AppId::new("/a"),
             per_agent: vec![
@@ -100,8 +100,8 @@ mod tests {
         };
         let offers = [offer("a"), offer("b")];
         let mut entry = QueueEntry::default();
-        entry.refuse(&refused, &offers, Time(5));
-        entry.refuse(&refused, &offers, Time(6));
+        entry.refuse(&unplaced, &offers, Time(5));
+        entry.refuse(&unplaced, &offers, Time(6));
         assert_eq!((entry.processed_offers, entry.unused_offers), (4, 4));
         assert_eq!(entry.last_unused_at, Some(Time(6)));
         assert_eq!(entry.declined, [("InsufficientCpus", 2), ("InsufficientMemory", 2)].into());
@@ -114,13 +114,13 @@ mod tests {
 
     #[test]
     fn no_offer_is_no_unused_offer() {
-        let refused = Unplaced {
+        let unplaced = Unplaced {
             instance_id: InstanceId::new("i"),
             app_id: AppId::new("/a"),
             per_agent: vec![],
         };
         let mut entry = QueueEntry::default();
-        entry.refuse(&refused, &[], Time(5));
+        entry.refuse(&unplaced, &[], Time(5));
         assert_eq!(entry.last_unused_at, None);
         assert_eq!(entry.processed_offers, 0);
     }

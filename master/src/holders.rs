@@ -37,10 +37,10 @@ impl ImageLocations {
     /// Returns the agents that have an image with this name and one of these digests.
     pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
-            image.reference == reference && image.digests.iter().any(|one| digests.contains(one))
+            image.reference == reference && image.digests.iter().any(|candidate| digests.contains(candidate))
         };
-        let held = self.held();
-        held.iter()
+        let locations = self.held();
+        locations.iter()
             .filter(|(_, images)| images.iter().any(is_it))
             .map(|(id, _)| id.clone())
             .collect()
@@ -48,23 +48,23 @@ impl ImageLocations {
 
     /// Returns the other agents that have an image, newest image first. Ties are ordered
     /// differently for each requesting agent.
-    pub fn of(&self, reference: &str, digest: Option<&str>, asking: &AgentId) -> Vec<AgentId> {
+    pub fn of(&self, reference: &str, digest: Option<&str>, requester: &AgentId) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
             image.reference == reference
-                || digest.is_some_and(|digest| image.digests.iter().any(|known| known == digest))
+                || digest.is_some_and(|digest| image.digests.iter().any(|candidate| candidate == digest))
         };
-        let held = self.held();
-        let mut found: Vec<(u64, &AgentId)> = held
+        let locations = self.held();
+        let mut found: Vec<(u64, &AgentId)> = locations
             .iter()
-            .filter(|(agent_id, _)| *agent_id != asking)
+            .filter(|(agent_id, _)| *agent_id != requester)
             .filter_map(|(agent_id, images)| {
                 let latest = images.iter().filter(|image| is_it(image));
                 latest.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
             })
             .collect();
         // Start after the requesting agent to spread the load across the holders.
-        let turn = found.partition_point(|(_, agent_id)| *agent_id < asking);
-        found.rotate_left(turn);
+        let pivot = found.partition_point(|(_, agent_id)| *agent_id < requester);
+        found.rotate_left(pivot);
         found.sort_by_key(|(at, _)| Reverse(*at));
         found
             .into_iter()
@@ -83,39 +83,39 @@ mod tests {
     }
 
     fn of(
-        book: &ImageLocations,
+        locations: &ImageLocations,
         reference: &str,
         digest: Option<&str>,
-        asking: &str,
+        requester: &str,
     ) -> Vec<String> {
-        let found = book.of(reference, digest, &AgentId::new(asking));
+        let found = locations.of(reference, digest, &AgentId::new(requester));
         found.iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn the_newest_image_is_listed_first_and_ties_rotate() {
-        let book = ImageLocations::default();
+        let locations = ImageLocations::default();
         for (agent, created) in [("a", 5), ("b", 7), ("c", 5), ("d", 5)] {
-            book.put(&AgentId::new(agent), vec![image("x:1", "sha256:1", created)]);
+            locations.put(&AgentId::new(agent), vec![image("x:1", "sha256:1", created)]);
         }
-        assert_eq!(of(&book, "x:1", None, "z"), ["b", "a", "c", "d"]);
-        assert_eq!(of(&book, "x:1", None, "c"), ["b", "d", "a"]);
-        assert_eq!(of(&book, "x@sha256:1", Some("sha256:1"), "b"), ["c", "d", "a"]);
-        assert!(of(&book, "x:2", Some("sha256:2"), "a").is_empty());
-        book.put(&AgentId::new("b"), vec![]);
-        book.close(&AgentId::new("d"));
-        assert_eq!(of(&book, "x:1", None, "z"), ["a", "c"]);
+        assert_eq!(of(&locations, "x:1", None, "z"), ["b", "a", "c", "d"]);
+        assert_eq!(of(&locations, "x:1", None, "c"), ["b", "d", "a"]);
+        assert_eq!(of(&locations, "x@sha256:1", Some("sha256:1"), "b"), ["c", "d", "a"]);
+        assert!(of(&locations, "x:2", Some("sha256:2"), "a").is_empty());
+        locations.put(&AgentId::new("b"), vec![]);
+        locations.close(&AgentId::new("d"));
+        assert_eq!(of(&locations, "x:1", None, "z"), ["a", "c"]);
     }
 
     #[test]
     fn stored_images_and_responses_are_bounded() {
-        let book = ImageLocations::default();
+        let locations = ImageLocations::default();
         let many = |n: usize| image(&format!("x:{n}"), "sha256:1", 1);
-        book.put(&AgentId::new("a"), (0..HELD_IMAGES_MAX + 5).map(many).collect());
-        assert_eq!(book.held()[&AgentId::new("a")].len(), HELD_IMAGES_MAX);
+        locations.put(&AgentId::new("a"), (0..HELD_IMAGES_MAX + 5).map(many).collect());
+        assert_eq!(locations.held()[&AgentId::new("a")].len(), HELD_IMAGES_MAX);
         for n in 0..HOLDERS_PER_RESPONSE_MAX + 5 {
-            book.put(&AgentId::new(format!("n{n}")), vec![many(0)]);
+            locations.put(&AgentId::new(format!("n{n}")), vec![many(0)]);
         }
-        assert_eq!(of(&book, "x:0", None, "z").len(), HOLDERS_PER_RESPONSE_MAX);
+        assert_eq!(of(&locations, "x:0", None, "z").len(), HOLDERS_PER_RESPONSE_MAX);
     }
 }

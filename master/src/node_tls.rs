@@ -37,8 +37,8 @@ pub async fn https_ca(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), Ht
     let (mut version, mut found) = store.read(find);
     if let Ok(None) = found {
         let cluster = store.read(|state| state.cluster.as_ref().map(|c| c.id.clone()));
-        let made = HttpsCa::generate(&cluster.unwrap_or_default())?;
-        vault.put(HTTPS_CA_SECRET, &made).await?;
+        let generated = HttpsCa::generate(&cluster.unwrap_or_default())?;
+        vault.put(HTTPS_CA_SECRET, &generated).await?;
         (version, found) = store.read(find);
     }
     let found = found?.ok_or(HttpsError::Gone)?;
@@ -65,23 +65,23 @@ impl ApiTls {
     /// CA, which is created with the first user.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         let now = self.store.now().0;
-        let (version, authority) = self.store.read(|state| {
+        let (version, ca_secret) = self.store.read(|state| {
             let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
             Some((version, self.vault.open(state, HTTPS_CA_SECRET)))
         })?;
         let from = (version, names_of(&self.name, own_addresses()), now / DAY_MS / RENEW_DAYS);
-        let mut made = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = made.as_ref().filter(|made| made.from == from) {
-            return Some(made.config.clone());
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(cached) = cached.as_ref().filter(|cached| cached.from == from) {
+            return Some(cached.config.clone());
         }
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
         let issued =
-            HttpsCa::open(&authority.ok()??).and_then(|one| one.issue_for_api(&from.1, seconds));
+            HttpsCa::open(&ca_secret.ok()??).and_then(|ca| ca.issue_for_api(&from.1, seconds));
         let issued = issued.inspect_err(
             |error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"),
         );
         let config = web_server_with(issued.ok()?.expose()).ok()?;
-        *made = Some(CachedTlsConfig { from, config: config.clone() });
+        *cached = Some(CachedTlsConfig { from, config: config.clone() });
         Some(config)
     }
 }
@@ -95,16 +95,16 @@ pub fn names_of(name: &str, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<
 }
 
 fn own_addresses() -> Vec<IpAddr> {
-    let own = getifaddrs().into_iter().flatten().filter_map(|one| {
-        let address = one.address?;
+    let addresses = getifaddrs().into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?;
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
     });
-    let own = own.filter(|ip| !matches!(ip, IpAddr::V6(ip) if is_link_local(*ip)));
-    let mut own: Vec<IpAddr> = own.collect();
-    own.sort_unstable();
-    own.dedup();
-    own
+    let addresses = addresses.filter(|ip| !matches!(ip, IpAddr::V6(ip) if is_link_local(*ip)));
+    let mut addresses: Vec<IpAddr> = addresses.collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
 }
 
 fn is_link_local(ip: Ipv6Addr) -> bool {

@@ -101,8 +101,8 @@ impl OfferBook {
             return;
         }
         if let Some(seat) = self.agents().get_mut(agent_id) {
-            let known = seat.offer.as_ref().map_or(0, |o| o.generation);
-            if pending.index > known {
+            let generation = seat.offer.as_ref().map_or(0, |o| o.generation);
+            if pending.index > generation {
                 seat.pending.push(pending);
             }
         }
@@ -159,23 +159,23 @@ mod tests {
 
     #[test]
     fn later_placements_are_subtracted_once() {
-        let book = OfferBook::default();
+        let offers = OfferBook::default();
         let agent = AgentId::new("a");
-        book.put(offer(1000, 5));
-        assert!(book.current().is_empty(), "no session, no offer");
-        book.open(&agent, 5);
-        book.put(offer(1000, 4));
-        assert!(book.current().is_empty(), "an offer from before the session");
-        book.put(offer(1000, 5));
-        book.record_placement(&agent, spent(6, 300));
-        let now = &book.current()[0];
+        offers.put(offer(1000, 5));
+        assert!(offers.current().is_empty(), "no session, no offer");
+        offers.open(&agent, 5);
+        offers.put(offer(1000, 4));
+        assert!(offers.current().is_empty(), "an offer from before the session");
+        offers.put(offer(1000, 5));
+        offers.record_placement(&agent, spent(6, 300));
+        let now = &offers.current()[0];
         assert_eq!(now.free.cpus_milli, 700);
         assert_eq!(now.ports.len(), 2);
-        book.put(offer(700, 6));
-        assert_eq!(book.current()[0].free.cpus_milli, 700);
-        book.record_placement(&agent, spent(6, 300));
-        assert_eq!(book.current()[0].free.cpus_milli, 700, "the offer already knows index 6");
-        book.close(&agent);
-        assert!(book.current().is_empty());
+        offers.put(offer(700, 6));
+        assert_eq!(offers.current()[0].free.cpus_milli, 700);
+        offers.record_placement(&agent, spent(6, 300));
+        assert_eq!(offers.current()[0].free.cpus_milli, 700, "the offer already knows index 6");
+        offers.close(&agent);
+        assert!(offers.current().is_empty());
     }
 }

@@ -53,22 +53,22 @@ impl Relay {
     /// Starts serving the API. Must be called inside a tokio runtime.
     pub fn start(config: RelayConfig<'_>) -> Relay {
         let store = Arc::new(Store::new(State::default()));
-        let nobody = Arc::new(NoMaster);
+        let no_master = Arc::new(NoMaster);
         let abdicate: StepDown = Arc::new(|| {});
         let api = Api {
             node_id: config.key.node_id(),
             store: store.clone(),
-            propose: nobody.clone(),
+            propose: no_master.clone(),
             streams: Arc::new(OwnAgent { node: config.key.node_id(), links: config.links }),
-            queue: nobody.clone(),
+            queue: no_master.clone(),
             offers: Arc::new(OfferBook::default()),
             events: Arc::new(Hub::new(store.clock().clone())),
-            vault: Arc::new(Vault::new(config.key, store, nobody.clone())),
+            vault: Arc::new(Vault::new(config.key, store, no_master.clone())),
             certificates: None,
             tls: config.tls,
             token: Arc::new(|| None),
             masters: config.masters,
-            gate: nobody,
+            gate: no_master,
             local_state: Some(config.local_state),
             has_state: false,
             step_down: abdicate,

@@ -122,10 +122,10 @@ impl Master {
     /// The log cannot be opened or written, or the log and the keys belong to different clusters.
     pub async fn start(mut config: MasterConfig) -> Result<Master, MasterError> {
         let key = config.keys.identity.key.clone();
-        let own = key.node_id();
+        let local_id = key.node_id();
         let callers = Arc::new(Callers::default());
-        let peers = Arc::new(Peers::new(own.clone(), config.links.clone(), callers.clone()));
-        let mut log = ConsensusConfig::of_node(&config.data_dir, own.clone());
+        let peers = Arc::new(Peers::new(local_id.clone(), config.links.clone(), callers.clone()));
+        let mut log = ConsensusConfig::of_node(&config.data_dir, local_id.clone());
         log.bootstraps = config.keys.bootstrap.is_some();
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
         let propose: Arc<dyn Propose> = consensus.clone();
@@ -160,10 +160,10 @@ impl Master {
             directory.clone(),
         );
         let dispatcher = dispatcher.with_authority(authority.clone(), callers.clone());
-        let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), own.clone()));
+        let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), local_id.clone()));
         let membership: Arc<dyn Membership> = Arc::new(Members(consensus.clone()));
         let administration = Arc::new(Administration {
-            own: own.clone(),
+            own: local_id.clone(),
             store: store.clone(),
             propose: propose.clone(),
             authority: authority.clone(),
@@ -173,7 +173,7 @@ impl Master {
         });
         let provisional = Arc::new(Provisional::of(&config.data_dir));
         let roster = Arc::new(Roster {
-            own: own.clone(),
+            own: local_id.clone(),
             membership: membership.clone(),
             contacts: peers.clone(),
             directory: directory.clone(),
@@ -181,7 +181,7 @@ impl Master {
         });
         let sessions = dispatcher.clone();
         let revocation = Revocation {
-            own: own.clone(),
+            own: local_id.clone(),
             store: store.clone(),
             consensus: consensus.clone(),
             membership: membership.clone(),
@@ -190,7 +190,7 @@ impl Master {
             links: config.links.clone(),
         };
         let admission = Arc::new(Admission {
-            own: own.clone(),
+            own: local_id.clone(),
             store: store.clone(),
             propose: propose.clone(),
             authority: authority.clone(),
@@ -199,7 +199,7 @@ impl Master {
             provisional: provisional.clone(),
             connected: connected(dispatcher.clone(), peers.clone()),
         });
-        let answering = Arc::new(PeerServer {
+        let peer_server = Arc::new(PeerServer {
             store: store.clone(),
             consensus: consensus.clone(),
             vault: vault.clone(),
@@ -216,7 +216,7 @@ impl Master {
             offers: offers.clone(),
             diagnostics: view.clone(),
             streams: dispatcher.clone(),
-            own: own.clone(),
+            own: local_id.clone(),
             membership,
             contacts: peers.clone(),
             voter_grace: config.voter_grace,
@@ -260,11 +260,11 @@ impl Master {
             tokio::spawn(certification.run(stop.clone())),
             tokio::spawn(consensus.clone().watch_election_timing(stop.clone())),
             tokio::spawn(provisional.clone().watch(store.clone(), stop.clone())),
-            tokio::spawn(run_peer_tasks(peers, config.endpoint, answering.clone(), stop.clone())),
+            tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];
-        let led = consensus.clone();
+        let step_down_consensus = consensus.clone();
         let others =
-            PeerMasters::new(own.clone(), config.links, store.clone(), leadership, |pipe| {
+            PeerMasters::new(local_id.clone(), config.links, store.clone(), leadership, |pipe| {
                 Box::pin(api::is_responsive(pipe))
             });
         let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
@@ -276,7 +276,7 @@ impl Master {
             cached: Mutex::default(),
         };
         let api = Api {
-            node_id: own,
+            node_id: local_id,
             store,
             propose,
             streams: dispatcher.clone(),
@@ -292,7 +292,7 @@ impl Master {
             local_state: config.own,
             has_state: true,
             backup: Arc::new(move || backups.make()),
-            step_down: Arc::new(move || drop(tokio::spawn(step_down(led.clone())))),
+            step_down: Arc::new(move || drop(tokio::spawn(step_down(step_down_consensus.clone())))),
             levels: config.levels,
             administration: Some(administration),
             roster: Some(roster),
@@ -302,12 +302,12 @@ impl Master {
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);
         let running = Mutex::new(Some(Running { api, tasks }));
-        let member_links = MemberLinks::new(answering.store.clone(), consensus.clone());
+        let member_links = MemberLinks::new(peer_server.store.clone(), consensus.clone());
         Ok(Master {
             consensus,
             dispatcher,
             authority,
-            peer_server: answering,
+            peer_server: peer_server,
             provisional,
             callers,
             member_links,
@@ -444,12 +444,12 @@ async fn bootstrap_cluster(
     }
     // Only the leader can write the bootstrap entry. A bootstrap node that is not the leader
     // receives it from the other masters.
-    let Some(founding) = config.keys.bootstrap.as_ref().filter(|_| consensus.is_leader()) else {
+    let Some(bootstrap) = config.keys.bootstrap.as_ref().filter(|_| consensus.is_leader()) else {
         return Ok(());
     };
     let role = config.keys.role().map_err(|e| MasterError::Keys(Box::new(e)))?;
-    let founder = founding.bootstrap_node(&config.keys.identity, &config.name, role);
-    let command = Command::Found { cluster: founding.cluster(&config.keys.cluster_id), founder };
+    let bootstrap_node = bootstrap.bootstrap_node(&config.keys.identity, &config.name, role);
+    let command = Command::Found { cluster: bootstrap.cluster(&config.keys.cluster_id), founder: bootstrap_node };
     match consensus.propose(command).await {
         Ok(_) => {}
         Err(ProposeError::Rejected(Rejection::AlreadyFounded)) => return Ok(()),
@@ -465,23 +465,23 @@ async fn bootstrap_cluster(
 async fn run_peer_tasks(
     peers: Arc<Peers>,
     endpoint: Arc<Endpoint>,
-    own: Arc<PeerServer>,
+    server: Arc<PeerServer>,
     stop: CancellationToken,
 ) {
-    let leadership = own.consensus.leadership();
-    let consensus = own.consensus.as_ref();
+    let leadership = server.consensus.leadership();
+    let consensus = server.consensus.as_ref();
     // Notify the local agent of a new leader. It would take seconds to detect that the previous
     // leader has lost power.
     let mut elections = leadership.clone();
     let announce = stop.run_until_cancelled(async {
         while elections.changed().await.is_ok() {
-            elections.borrow().leader.iter().for_each(|leader| own.directory.set_leader(leader));
+            elections.borrow().leader.iter().for_each(|leader| server.directory.set_leader(leader));
         }
     });
     tokio::join!(
         announce,
         peers.greet(endpoint, leadership.clone(), stop.clone()),
-        peers.sync_data_key(&own.store, &own.vault, consensus, leadership, stop.clone()),
+        peers.sync_data_key(&server.store, &server.vault, consensus, leadership, stop.clone()),
     );
 }
 
@@ -504,10 +504,10 @@ impl LeaderLoops {
     async fn run(self, stop: CancellationToken) {
         let mut leadership = self.consensus.leadership();
         loop {
-            let own = tokio::select! {
+            let leader_term = tokio::select! {
                 () = stop.cancelled() => return,
-                led = leadership.wait_for(|seen| seen.is_leader) => match led {
-                    Ok(seen) => seen.term,
+                elected = leadership.wait_for(|current| current.is_leader) => match elected {
+                    Ok(current) => current.term,
                     Err(_) => return,
                 },
             };
@@ -517,7 +517,7 @@ impl LeaderLoops {
             tokio::select! {
                 () = stop.cancelled() => {}
                 // A new term means that this master briefly lost leadership.
-                _ = leadership.wait_for(|seen| !seen.is_leader || seen.term != own) => {}
+                _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
             }
             term.cancel();
             self.dispatcher.end_all_sessions();
@@ -531,7 +531,7 @@ impl LeaderLoops {
     }
 
     fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 7] {
-        let (dispatcher, timeout, ended) =
+        let (dispatcher, timeout, cancelled) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
         let copies = self.dispatcher.clone().copy_images(term.clone());
         let (authority, provided) = (self.authority.clone(), term.clone());
@@ -540,7 +540,7 @@ impl LeaderLoops {
         let webhook = self.webhook.clone().run(term.clone());
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
-            ("agent liveness", tokio::spawn(async move { dispatcher.watch(timeout, ended).await })),
+            ("agent liveness", tokio::spawn(async move { dispatcher.watch(timeout, cancelled).await })),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (
                 "CA maintenance",

@@ -44,9 +44,9 @@ impl Store {
         }
     }
 
-    /// Reads the state. `look` blocks writes, so it must return quickly.
-    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+    /// Reads the state. `reader` blocks writes, so it must return quickly.
+    pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
+        reader(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the current cluster time, which is never before the time in the state. May be called

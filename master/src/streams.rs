@@ -46,8 +46,8 @@ impl AgentStream {
     /// Reads the agent's single-frame response.
     pub(crate) async fn read_response<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
         let failed = |reason: String| StreamError::Failed(reason);
-        let answer = read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
-        answer?.ok_or_else(|| failed("the agent sent no response".into()))
+        let response = read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
+        response?.ok_or_else(|| failed("the agent sent no response".into()))
     }
 
     /// Sends a request to a node that has no agent session with this node: a master without an

@@ -145,7 +145,7 @@ impl Vault {
     /// # Errors
     /// This master has no copy of the key.
     pub fn share(&self) -> Result<Option<(String, Secret)>, VaultError> {
-        Ok(self.current()?.map(|known| (known.id, known.bytes)))
+        Ok(self.current()?.map(|key| (key.id, key.bytes)))
     }
 
     /// Encrypts a data key received from another master to create this master's own copy.
@@ -207,8 +207,8 @@ impl Vault {
     /// Returns the cluster's data key, creating it if necessary.
     async fn data_key(&self) -> Result<DecryptedKey, VaultError> {
         let _one_at_a_time = self.key_creation.lock().await;
-        if let Some(known) = self.current()? {
-            return Ok(known);
+        if let Some(key) = self.current()? {
+            return Ok(key);
         }
         let (id, bytes) =
             (Uuid::new_v4().to_string(), SealingKey::generate().map_err(VaultError::CreateKey)?);
@@ -228,16 +228,16 @@ impl Vault {
     }
 
     fn decrypt_data_key(&self, stored: &DataKey) -> Result<DecryptedKey, VaultError> {
-        if let Some(known) = self.cached().as_ref().filter(|known| known.id == stored.id) {
-            return Ok(known.clone());
+        if let Some(cached) = self.cached().as_ref().filter(|cached| cached.id == stored.id) {
+            return Ok(cached.clone());
         }
         let copy: &Sealed = stored.copies.get(&self.node_id).ok_or(VaultError::NoCopy)?;
         let bytes = self.copies.open(&copy_context(&stored.id, &self.node_id), copy);
         let bytes = bytes.map_err(VaultError::Copy)?;
         let key = SealingKey::new(&bytes).map_err(VaultError::Copy)?;
-        let known = DecryptedKey { id: stored.id.clone(), bytes, key: Arc::new(key) };
-        *self.cached() = Some(known.clone());
-        Ok(known)
+        let cached = DecryptedKey { id: stored.id.clone(), bytes, key: Arc::new(key) };
+        *self.cached() = Some(cached.clone());
+        Ok(cached)
     }
 
     fn cached(&self) -> MutexGuard<'_, Option<DecryptedKey>> {

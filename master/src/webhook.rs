@@ -58,16 +58,16 @@ impl Webhook {
                 return tracing::error!(%error, "failed to create HTTP client for the webhook");
             }
         };
-        let mut known = TrackedAlerts::new();
+        let mut tracked = TrackedAlerts::new();
         loop {
-            let mut due = self.due(&mut known);
+            let mut due = self.due(&mut tracked);
             // The remaining alerts follow in the next passes.
             let (text, count) = text_of(due.iter().map(line));
             due.truncate(count);
             let pause = match due.is_empty() || self.post(&client, url, text, &due).await {
                 true => {
                     due.into_iter()
-                        .for_each(|one| drop(known.entry(one).and_modify(|k| k.1 = true)));
+                        .for_each(|alert| drop(tracked.entry(alert).and_modify(|k| k.1 = true)));
                     POLL_INTERVAL
                 }
                 false => RETRY_DELAY,
@@ -80,29 +80,29 @@ impl Webhook {
     }
 
     /// Returns the alerts that have persisted long enough and are not delivered yet.
-    fn due(&self, known: &mut TrackedAlerts) -> Vec<Alert> {
+    fn due(&self, tracked: &mut TrackedAlerts) -> Vec<Alert> {
         let offers = self.offers.current().into_iter();
         let vitals = offers.map(|offer| (offer.agent_id, offer.vitals)).collect();
         let now = self.store.now();
         let present = self.store.read(|state| active_alerts(state, &vitals, now));
-        known.retain(|one, _| present.contains(one));
-        for one in present {
-            known.entry(one).or_insert((Instant::now(), false));
+        tracked.retain(|alert, _| present.contains(alert));
+        for alert in present {
+            tracked.entry(alert).or_insert((Instant::now(), false));
         }
         // A failed job does not resolve itself, so it is reported immediately.
-        let lasts = |one: &Alert, since: &Instant| {
-            one.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
+        let lasts = |alert: &Alert, since: &Instant| {
+            alert.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
         };
-        let due = known.iter().filter(|(one, (since, told))| !told && lasts(one, since));
-        due.map(|(one, _)| one.clone()).collect()
+        let due = tracked.iter().filter(|(alert, (since, delivered))| !delivered && lasts(alert, since));
+        due.map(|(alert, _)| alert.clone()).collect()
     }
 
     /// Returns `false` if the request should be retried.
     async fn post(&self, client: &Client, url: &str, text: String, due: &[Alert]) -> bool {
-        let cluster = self.store.read(|state| state.cluster.as_ref().map(|one| one.id.clone()));
+        let cluster = self.store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
         let problems = due.iter().map(AlertView::from).collect();
-        let news = WebhookPayload { content: &text.clone(), text, cluster, problems };
-        let Ok(body) = serde_json::to_vec(&news) else { return true };
+        let payload = WebhookPayload { content: &text.clone(), text, cluster, problems };
+        let Ok(body) = serde_json::to_vec(&payload) else { return true };
         let request = client.post(url).header("Content-Type", "application/json").body(body);
         match request.send().await.and_then(reqwest::Response::error_for_status) {
             Ok(_) => true,

@@ -142,13 +142,13 @@ impl BootstrapFile {
         }
         let fields: Vec<(&str, &str)> =
             lines.filter_map(|line| line.split_once(':').map(|(k, v)| (k, v.trim()))).collect();
-        let field = |wanted: &str| {
-            let found = fields.iter().find(|(key, _)| *key == wanted);
-            found.map(|(_, value)| *value).ok_or_else(|| damaged(&format!("it has no {wanted}")))
+        let field = |field_name: &str| {
+            let found = fields.iter().find(|(key, _)| *key == field_name);
+            found.map(|(_, value)| *value).ok_or_else(|| damaged(&format!("it has no {field_name}")))
         };
         let mut values = FIELDS.map(|_| String::new());
-        for (value, wanted) in values.iter_mut().zip(FIELDS) {
-            *value = field(wanted)?.to_string();
+        for (value, field_name) in values.iter_mut().zip(FIELDS) {
+            *value = field(field_name)?.to_string();
         }
         if checksum(&values) != field(CHECKSUM)? {
             return Err(damaged("its checksum does not match"));
@@ -162,9 +162,9 @@ impl BootstrapFile {
             .map_err(|error| damaged(&format!("its CA is invalid ({error})")))?;
         let token: JoinToken =
             token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
-        let named = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
+        let id_matches = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
         let hashed = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
-        if !named || token.ca_sha256 != hashed || !is_valid_name(&name) {
+        if !id_matches || token.ca_sha256 != hashed || !is_valid_name(&name) {
             return Err(damaged("its fields are inconsistent"));
         }
         Ok(BootstrapFile { name, cluster_id, ca, token })

@@ -44,8 +44,8 @@ struct Entry {
 
 impl AddressBook {
     fn can_store(&self, node_id: &NodeId) -> bool {
-        let room = self.nodes.contains_key(node_id) || self.nodes.len() < NODES_MAX;
-        room && !self.removed.contains(node_id)
+        let has_capacity = self.nodes.contains_key(node_id) || self.nodes.len() < NODES_MAX;
+        has_capacity && !self.removed.contains(node_id)
     }
 }
 
@@ -63,17 +63,17 @@ impl Directory {
     /// Records the result of an election.
     pub fn set_leader(&self, leader: &NodeId) {
         self.leader
-            .send_if_modified(|known| known.replace(leader.clone()).as_ref() != Some(leader));
+            .send_if_modified(|current| current.replace(leader.clone()).as_ref() != Some(leader));
     }
 
-    /// Waits until a master other than `known` is elected. Never returns on a node without a
+    /// Waits until a master other than `previous` is elected. Never returns on a node without a
     /// master.
-    pub async fn next_leader(&self, known: Option<&NodeId>) -> NodeId {
+    pub async fn next_leader(&self, previous: Option<&NodeId>) -> NodeId {
         let mut leader = self.leader.subscribe();
         // This fails only if the sender is dropped, and `self` owns the sender.
         while leader.changed().await.is_ok() {
             let elected = leader.borrow().clone();
-            if let Some(elected) = elected.filter(|elected| Some(elected) != known) {
+            if let Some(elected) = elected.filter(|elected| Some(elected) != previous) {
                 return elected;
             }
         }
@@ -82,44 +82,44 @@ impl Directory {
 
     /// Records that a node was seen at an address, which is then tried first.
     pub fn record(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
-        let mut book = self.book();
-        if !book.can_store(node_id) {
+        let mut inner = self.book();
+        if !inner.can_store(node_id) {
             return;
         }
-        let entry = book
+        let entry = inner
             .nodes
             .entry(node_id.clone())
             .or_insert_with(|| Entry { role, addresses: VecDeque::new() });
         let same_role = std::mem::replace(&mut entry.role, role) == role;
         if put_first(&mut entry.addresses, address, ADDRESSES_MAX) || !same_role {
-            drop(book);
+            drop(inner);
             self.changed.send_modify(|n| *n += 1);
         }
     }
 
     /// Records addresses that another node reported. They are tried after the addresses that this
     /// node observed directly.
-    pub fn record_gossip(&self, sighting: &NodeObservation) {
-        let mut book = self.book();
-        if !book.can_store(&sighting.node_id) {
+    pub fn record_gossip(&self, observation: &NodeObservation) {
+        let mut inner = self.book();
+        if !inner.can_store(&observation.node_id) {
             return;
         }
-        let entry = book
+        let entry = inner
             .nodes
-            .entry(sighting.node_id.clone())
-            .or_insert_with(|| Entry { role: sighting.role, addresses: VecDeque::new() });
-        let mut news = false;
-        for address in &sighting.addresses {
+            .entry(observation.node_id.clone())
+            .or_insert_with(|| Entry { role: observation.role, addresses: VecDeque::new() });
+        let mut changed = false;
+        for address in &observation.addresses {
             if !entry.addresses.contains(address) {
                 // Append reported addresses, so that directly observed addresses keep their
                 // priority.
                 entry.addresses.truncate(ADDRESSES_MAX - 1);
                 entry.addresses.push_back(*address);
-                news = true;
+                changed = true;
             }
         }
-        drop(book);
-        if news {
+        drop(inner);
+        if changed {
             self.changed.send_modify(|n| *n += 1);
         }
     }
@@ -142,12 +142,12 @@ impl Directory {
     /// and further addresses for them are ignored. A node that is no longer in the set is accepted
     /// again.
     pub fn set_removed(&self, removed: BTreeSet<NodeId>) {
-        let mut book = self.book();
-        let before = book.nodes.len();
-        book.nodes.retain(|id, _| !removed.contains(id));
-        let fewer = book.nodes.len() < before;
-        book.removed = removed;
-        drop(book);
+        let mut inner = self.book();
+        let before = inner.nodes.len();
+        inner.nodes.retain(|id, _| !removed.contains(id));
+        let fewer = inner.nodes.len() < before;
+        inner.removed = removed;
+        drop(inner);
         if fewer {
             self.changed.send_modify(|n| *n += 1);
         }
@@ -160,65 +160,65 @@ impl Directory {
 
     /// Returns the addresses to try for a node: first its own, then the seeds.
     pub fn addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
-        let book = self.book();
-        let seen = book.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses);
-        let mut all: Vec<SocketAddr> = seen.copied().collect();
+        let inner = self.book();
+        let observed = inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses);
+        let mut all: Vec<SocketAddr> = observed.copied().collect();
         all.extend(
-            book.seeds.iter().filter(|seed| !all.contains(seed)).copied().collect::<Vec<_>>(),
+            inner.seeds.iter().filter(|seed| !all.contains(seed)).copied().collect::<Vec<_>>(),
         );
         all
     }
 
     /// Returns the addresses at which a node was seen or reported, without the seeds.
     pub fn addresses_seen(&self, node_id: &NodeId) -> Vec<SocketAddr> {
-        let book = self.book();
-        book.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
+        let inner = self.book();
+        inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
     }
 
     /// Returns the addresses to try for masters: first each node's latest address, then older
     /// addresses, then the seeds.
     pub fn masters(&self) -> Vec<(Option<NodeId>, SocketAddr)> {
-        let book = self.book();
+        let inner = self.book();
         let mut all: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
-        for turn in 0..ADDRESSES_MAX {
-            for (node_id, entry) in &book.nodes {
-                let at = entry.addresses.get(turn).filter(|_| entry.role != NodeRole::Agent);
+        for rank in 0..ADDRESSES_MAX {
+            for (node_id, entry) in &inner.nodes {
+                let at = entry.addresses.get(rank).filter(|_| entry.role != NodeRole::Agent);
                 all.extend(at.map(|address| (Some(node_id.clone()), *address)));
             }
         }
-        let seeds = book.seeds.iter().filter(|seed| !all.iter().any(|(_, a)| a == *seed));
+        let seeds = inner.seeds.iter().filter(|seed| !all.iter().any(|(_, a)| a == *seed));
         all.extend(seeds.map(|seed| (None, *seed)).collect::<Vec<_>>());
         all
     }
 
     /// Returns all known nodes, ordered by ID.
     pub fn observations(&self) -> Vec<NodeObservation> {
-        let book = self.book();
-        let sighting = |(node_id, entry): (&NodeId, &Entry)| NodeObservation {
+        let inner = self.book();
+        let to_observation = |(node_id, entry): (&NodeId, &Entry)| NodeObservation {
             node_id: node_id.clone(),
             role: entry.role,
             addresses: entry.addresses.iter().copied().collect(),
         };
-        book.nodes.iter().map(sighting).collect()
+        inner.nodes.iter().map(to_observation).collect()
     }
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
     /// unless `to` is on the same host, where no other address may exist.
     pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
-        let near =
+        let same_host =
             self.addresses_seen(to).first().is_some_and(|address| address.ip().is_loopback());
         let mut all = self.observations();
-        for sighting in &mut all {
-            sighting.addresses.retain(|address| near || !is_host_local(address));
+        for observation in &mut all {
+            observation.addresses.retain(|address| same_host || !is_host_local(address));
         }
-        all.retain(|sighting| !sighting.addresses.is_empty());
+        all.retain(|observation| !observation.addresses.is_empty());
         all
     }
 
     /// Returns the masters from [`Directory::gossip`].
     pub fn gossip_of_masters(&self, to: &NodeId) -> Vec<NodeObservation> {
         let mut all = self.gossip(to);
-        all.retain(|sighting| sighting.role != NodeRole::Agent);
+        all.retain(|observation| observation.role != NodeRole::Agent);
         all
     }
 
@@ -239,13 +239,13 @@ fn is_host_local(address: &SocketAddr) -> bool {
 }
 
 /// Moves `address` to the front and returns whether the list changed.
-fn put_first(list: &mut VecDeque<SocketAddr>, address: SocketAddr, most: usize) -> bool {
+fn put_first(list: &mut VecDeque<SocketAddr>, address: SocketAddr, max_len: usize) -> bool {
     if list.front() == Some(&address) {
         return false;
     }
-    list.retain(|known| *known != address);
+    list.retain(|existing| *existing != address);
     list.push_front(address);
-    list.truncate(most);
+    list.truncate(max_len);
     true
 }
 
@@ -263,82 +263,82 @@ mod tests {
 
     #[test]
     fn the_latest_address_is_tried_first_and_seeds_last() {
-        let book = Directory::default();
-        book.seed(at(1));
-        book.record(&node("a"), NodeRole::Full, at(2));
-        book.record(&node("a"), NodeRole::Full, at(3));
-        book.record(&node("a"), NodeRole::Full, at(2));
-        assert_eq!(book.addresses(&node("a")), [at(2), at(3), at(1)]);
-        assert_eq!(book.addresses(&node("b")), [at(1)]);
-        book.forget(&node("a"));
-        assert_eq!(book.addresses(&node("a")), [at(1)]);
+        let directory = Directory::default();
+        directory.seed(at(1));
+        directory.record(&node("a"), NodeRole::Full, at(2));
+        directory.record(&node("a"), NodeRole::Full, at(3));
+        directory.record(&node("a"), NodeRole::Full, at(2));
+        assert_eq!(directory.addresses(&node("a")), [at(2), at(3), at(1)]);
+        assert_eq!(directory.addresses(&node("b")), [at(1)]);
+        directory.forget(&node("a"));
+        assert_eq!(directory.addresses(&node("a")), [at(1)]);
     }
 
     #[test]
     fn removed_nodes_are_ignored_until_they_are_readmitted() {
-        let book = Directory::default();
-        book.record(&node("a"), NodeRole::Full, at(1));
-        book.set_removed([node("a")].into());
-        let heard = NodeObservation {
+        let directory = Directory::default();
+        directory.record(&node("a"), NodeRole::Full, at(1));
+        directory.set_removed([node("a")].into());
+        let observation = NodeObservation {
             node_id: node("a"),
             role: NodeRole::Full,
             addresses: vec![at(2), at(3)],
         };
-        book.record(&node("a"), NodeRole::Full, at(1));
-        book.record_gossip(&heard);
-        assert!(book.is_removed(&node("a")) && book.observations().is_empty());
-        book.set_removed([].into());
-        book.record_gossip(&heard);
-        assert_eq!(book.addresses(&node("a")), [at(2), at(3)]);
+        directory.record(&node("a"), NodeRole::Full, at(1));
+        directory.record_gossip(&observation);
+        assert!(directory.is_removed(&node("a")) && directory.observations().is_empty());
+        directory.set_removed([].into());
+        directory.record_gossip(&observation);
+        assert_eq!(directory.addresses(&node("a")), [at(2), at(3)]);
     }
 
     #[test]
     fn loopback_addresses_are_gossiped_only_to_nodes_on_the_same_host() {
-        let book = Directory::default();
-        let here = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        book.record(&node("near"), NodeRole::Full, here(1));
-        book.record(&node("other"), NodeRole::Full, here(2));
-        book.record(&node("far"), NodeRole::Full, at(3));
-        let told = |to: &str| -> Vec<String> {
-            book.gossip(&node(to)).into_iter().map(|seen| seen.node_id.to_string()).collect()
+        let directory = Directory::default();
+        let loopback = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+        directory.record(&node("near"), NodeRole::Full, loopback(1));
+        directory.record(&node("other"), NodeRole::Full, loopback(2));
+        directory.record(&node("far"), NodeRole::Full, at(3));
+        let gossiped_to = |to: &str| -> Vec<String> {
+            directory.gossip(&node(to)).into_iter().map(|observation| observation.node_id.to_string()).collect()
         };
-        assert_eq!(told("near"), ["far", "near", "other"]);
-        assert_eq!(told("far"), ["far"]);
+        assert_eq!(gossiped_to("near"), ["far", "near", "other"]);
+        assert_eq!(gossiped_to("far"), ["far"]);
     }
 
     #[test]
     fn master_addresses_are_interleaved() {
-        let book = Directory::default();
-        book.record(&node("a"), NodeRole::Full, at(1));
-        book.record(&node("a"), NodeRole::Full, at(2));
-        book.record(&node("b"), NodeRole::Master, at(3));
-        book.record(&node("c"), NodeRole::Agent, at(4));
-        book.seed(at(2));
-        book.seed(at(5));
-        let ports: Vec<u16> = book.masters().iter().map(|(_, a)| a.port()).collect();
+        let directory = Directory::default();
+        directory.record(&node("a"), NodeRole::Full, at(1));
+        directory.record(&node("a"), NodeRole::Full, at(2));
+        directory.record(&node("b"), NodeRole::Master, at(3));
+        directory.record(&node("c"), NodeRole::Agent, at(4));
+        directory.seed(at(2));
+        directory.seed(at(5));
+        let ports: Vec<u16> = directory.masters().iter().map(|(_, a)| a.port()).collect();
         assert_eq!(ports, [2, 3, 1, 5]);
     }
 
     #[test]
     fn gossip_ranks_below_observed_addresses_and_lists_are_bounded() {
-        let book = Directory::default();
-        let mut changes = book.changes();
-        book.record(&node("a"), NodeRole::Full, at(1));
+        let directory = Directory::default();
+        let mut changes = directory.changes();
+        directory.record(&node("a"), NodeRole::Full, at(1));
         assert!(changes.has_changed().expect("it lives"));
         changes.mark_unchanged();
-        book.record(&node("a"), NodeRole::Full, at(1));
+        directory.record(&node("a"), NodeRole::Full, at(1));
         assert!(!changes.has_changed().expect("it lives"), "nothing new");
-        let heard = |addresses: Vec<SocketAddr>| NodeObservation {
+        let observation = |addresses: Vec<SocketAddr>| NodeObservation {
             node_id: node("a"),
             role: NodeRole::Full,
             addresses,
         };
-        book.record_gossip(&heard((100..200).map(at).collect()));
-        let all = book.addresses(&node("a"));
+        directory.record_gossip(&observation((100..200).map(at).collect()));
+        let all = directory.addresses(&node("a"));
         assert_eq!((all.len(), all[0]), (ADDRESSES_MAX, at(1)));
         for port in 1000..1100 {
-            book.record(&node("a"), NodeRole::Full, at(port));
+            directory.record(&node("a"), NodeRole::Full, at(port));
         }
-        assert_eq!(book.addresses(&node("a")).len(), ADDRESSES_MAX);
+        assert_eq!(directory.addresses(&node("a")).len(), ADDRESSES_MAX);
     }
 }

@@ -108,25 +108,25 @@ impl Discovery {
     /// bridges and veths, whose addresses are the same on every node). Must be called inside a
     /// tokio runtime.
     ///
-    /// `own` is the address of this node's QUIC socket. If it is IPv4, only IPv4 addresses are
+    /// `local_addr` is the address of this node's QUIC socket. If it is IPv4, only IPv4 addresses are
     /// announced and discovered, because the node cannot use others.
     ///
     /// # Errors
     /// When the daemon's thread cannot be started. If multicast does not work, a warning is logged
     /// once later.
     pub async fn start(
-        own: SocketAddr,
+        local_addr: SocketAddr,
         skip: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<Discovery, DiscoveryError> {
         let daemon = ServiceDaemon::new().map_err(DiscoveryError::Start)?;
         let skip = Arc::new(skip);
         let watched = skip.clone();
         match AddressWatcher::watch(move |name: &str| watched(name)) {
-            Ok(own) => drop(tokio::spawn(watch_address_changes(own, daemon.clone()))),
+            Ok(local_addr) => drop(tokio::spawn(watch_address_changes(local_addr, daemon.clone()))),
             Err(error) => tracing::debug!(%error, "failed to watch for address changes"),
         }
-        let (saying, said) = watch::channel(None);
-        let discovery = Discovery { daemon, announced_at: said, ipv4_only: own.is_ipv4() };
+        let (saying, announced_at) = watch::channel(None);
+        let discovery = Discovery { daemon, announced_at, ipv4_only: local_addr.is_ipv4() };
         let mut skipped = vec![
             IfKind::LoopbackV4,
             IfKind::LoopbackV6,
@@ -148,16 +148,16 @@ impl Discovery {
     ///
     /// # Errors
     /// When the text does not fit in a DNS record or the daemon has stopped.
-    pub async fn announce(&self, own: Announcement) -> Result<AnnouncementGuard, DiscoveryError> {
-        let name = instance_name(&own);
+    pub async fn announce(&self, announcement: Announcement) -> Result<AnnouncementGuard, DiscoveryError> {
+        let name = instance_name(&announcement);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
-        let host = format!("bramble-{}.local.", id_digits(&own.node_id));
+        let host = format!("bramble-{}.local.", id_digits(&announcement.node_id));
         let text = [
-            ("cluster", own.cluster.as_str()),
-            ("id", own.node_id.as_str()),
-            ("role", role_text(own.role)),
+            ("cluster", announcement.cluster.as_str()),
+            ("id", announcement.node_id.as_str()),
+            ("role", role_text(announcement.role)),
         ];
-        let service = ServiceInfo::new(SERVICE_TYPE, &name, &host, "", own.port, &text[..])
+        let service = ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &text[..])
             .map_err(failed)?;
         self.register(service).await.map_err(failed)
     }
@@ -254,7 +254,7 @@ impl Browse {
 
 /// Makes the daemon check the host's addresses when they change, and rarely otherwise.
 async fn watch_address_changes(
-    mut own: AddressWatcher<impl Fn(&str) -> bool>,
+    mut watcher: AddressWatcher<impl Fn(&str) -> bool>,
     daemon: ServiceDaemon,
 ) {
     let mut calm = true;
@@ -264,8 +264,8 @@ async fn watch_address_changes(
             return;
         }
         let changed = match calm {
-            true => own.changed().await,
-            false => match tokio::time::timeout(FAST_POLL_DURATION, own.changed()).await {
+            true => watcher.changed().await,
+            false => match tokio::time::timeout(FAST_POLL_DURATION, watcher.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     calm = true;
@@ -333,12 +333,12 @@ fn id_digits(node_id: &NodeId) -> &str {
     node_id.as_str().get(..NAME_ID_DIGITS).unwrap_or(node_id.as_str())
 }
 
-fn instance_name(own: &Announcement) -> String {
-    let mut end = own.name.len().min(NAME_BYTES_MAX);
-    while !own.name.is_char_boundary(end) {
+fn instance_name(announcement: &Announcement) -> String {
+    let mut end = announcement.name.len().min(NAME_BYTES_MAX);
+    while !announcement.name.is_char_boundary(end) {
         end -= 1;
     }
-    format!("{}-{}", &own.name[..end], id_digits(&own.node_id))
+    format!("{}-{}", &announcement.name[..end], id_digits(&announcement.node_id))
 }
 
 /// Parses an announcement. Returns `None` if it is incomplete.

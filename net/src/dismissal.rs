@@ -70,7 +70,7 @@ impl Dismissal {
         let ConnectionError::ApplicationClosed(close) = error else { return None };
         [Dismissal::Removed, Dismissal::Cloned]
             .into_iter()
-            .find(|dismissal| close.error_code == VarInt::from_u32(dismissal.code()))
+            .find(|rejection| close.error_code == VarInt::from_u32(rejection.code()))
     }
 }
 

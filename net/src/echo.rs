@@ -40,7 +40,7 @@ pub(super) async fn ping(address: IpAddr) {
 }
 
 async fn echo(address: IpAddr) -> io::Result<()> {
-    let (domain, protocol, (ask, answer), head) = match address {
+    let (domain, protocol, (request_type, reply_type), head) = match address {
         IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, ECHO_V4, IPV4_HEAD_BYTES),
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, ECHO_V6, 0),
     };
@@ -51,13 +51,13 @@ async fn echo(address: IpAddr) -> io::Result<()> {
     // The UDP socket type can send and receive on any datagram socket.
     let socket = UdpSocket::from_std(socket.into())?;
     let id: u16 = rand::random();
-    socket.send(&message(ask, id)).await?;
+    socket.send(&message(request_type, id)).await?;
     let mut buffer = [0; RECEIVE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        let heard = &buffer[..length];
-        if let Some([kind, _, _, _, high, low, ..]) = heard.get(head..)
-            && *kind == answer
+        let packet = &buffer[..length];
+        if let Some([kind, _, _, _, high, low, ..]) = packet.get(head..)
+            && *kind == reply_type
             && [*high, *low] == id.to_be_bytes()
         {
             return Ok(());
@@ -108,8 +108,8 @@ mod tests {
             eprintln!("not root: pings are not tested");
             return;
         }
-        for own in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
-            timeout(Duration::from_secs(5), ping(own)).await.expect("an answer");
+        for loopback in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
+            timeout(Duration::from_secs(5), ping(loopback)).await.expect("an answer");
         }
     }
 }

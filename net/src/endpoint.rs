@@ -263,9 +263,9 @@ impl Endpoint {
     /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
     /// dismissal is logged once, regardless of which component learns of it first.
     pub fn set_dismissal(&self, verdict: Option<Dismissal>) {
-        let news =
-            self.dismissal.send_if_modified(|known| std::mem::replace(known, verdict) != verdict);
-        if news && let Some(dismissal) = verdict {
+        let changed =
+            self.dismissal.send_if_modified(|current| std::mem::replace(current, verdict) != verdict);
+        if changed && let Some(dismissal) = verdict {
             tracing::error!(
                 "the cluster rejected this node, stopping its tasks: {}",
                 dismissal.message()
@@ -384,8 +384,8 @@ fn own_ca(identity: &Identity) -> Trust {
 
 /// Returns whether the peer's certificate was issued by this CA (DER).
 pub fn issued_by(connection: &quinn::Connection, ca: &[u8]) -> bool {
-    let shown = peer_certificates(connection);
-    shown.first().is_some_and(|own| tls::verify_issued(own, ca).is_ok())
+    let chain = peer_certificates(connection);
+    chain.first().is_some_and(|leaf| tls::verify_issued(leaf, ca).is_ok())
 }
 
 /// Accepts connections and runs each handshake in its own task.
@@ -476,7 +476,7 @@ fn authenticated_peer(connection: &quinn::Connection) -> Result<Option<Peer>, En
     let addr = connection.remote_address();
     peer_certificates(connection)
         .first()
-        .map(|own| peer_of(own).map_err(|source| EndpointError::Certificate { addr, source }))
+        .map(|leaf| peer_of(leaf).map_err(|source| EndpointError::Certificate { addr, source }))
         .transpose()
 }
 

@@ -226,7 +226,7 @@ async fn send_join_request(
     let _ = send.finish();
     let reply = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX).await;
     let reply = reply.map_err(JoinError::Frame)?.ok_or(JoinError::NoResponse)?;
-    let (certificate, given, note) = match reply {
+    let (certificate, assigned_name, note) = match reply {
         JoinReply::Admitted { certificate, name, note } => (certificate, name, note),
         JoinReply::Refused { reason } => return Err(JoinError::Refused { reason }),
         JoinReply::NotNow { reason } => return Err(JoinError::Unavailable { reason }),
@@ -237,7 +237,7 @@ async fn send_join_request(
     }
     verify_issued(&certificate, &ca).map_err(JoinError::NotIssued)?;
     let cluster_id = cluster_id_of(&ca).map_err(JoinError::Certificate)?;
-    let name = given.unwrap_or_else(|| name.to_string());
+    let name = assigned_name.unwrap_or_else(|| name.to_string());
     Ok(JoinResult { certificate, ca: ca.to_vec(), cluster_id, name, note })
 }
 
@@ -249,14 +249,14 @@ pub async fn serve_join(link: Link, admit: &dyn Admit) -> Result<(), JoinError> 
     if link.alpn != Alpn::Join {
         return Err(JoinError::NotAJoin(link.alpn));
     }
-    let answered = tokio::time::timeout(JOIN_TIMEOUT, handle_join_request(&link, admit)).await;
-    if let Ok(Ok(())) = answered {
+    let result = tokio::time::timeout(JOIN_TIMEOUT, handle_join_request(&link, admit)).await;
+    if let Ok(Ok(())) = result {
         // The joining node closes the link once it has the response. Closing it here first could
         // discard the response.
         let _ = tokio::time::timeout(LINGER_TIMEOUT, link.connection.closed()).await;
     }
     link.connection.close(VarInt::from_u32(0), b"done");
-    answered.map_err(|_| JoinError::TimedOut)?
+    result.map_err(|_| JoinError::TimedOut)?
 }
 
 async fn handle_join_request(link: &Link, admit: &dyn Admit) -> Result<(), JoinError> {

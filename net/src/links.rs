@@ -102,9 +102,9 @@ impl Links {
     /// When the node responds at none of its addresses.
     pub async fn get_or_connect(&self, node: &NodeId, alpn: Alpn) -> Result<Connection, LinkError> {
         let slot = self.slot(node, alpn);
-        let mut seen = slot.subscribe();
+        let mut receiver = slot.subscribe();
         loop {
-            let now = seen.borrow_and_update().clone();
+            let now = receiver.borrow_and_update().clone();
             match now {
                 Slot::Up(link) => match link.close_reason() {
                     None => return Ok(link),
@@ -114,9 +114,9 @@ impl Links {
                     }
                 },
                 Slot::Dialling => {}
-                Slot::Down { since, book, error } => {
-                    let news = *self.directory.changes().borrow() != book;
-                    if !news && since.elapsed() < RETRY_DELAY {
+                Slot::Down { since, book: directory_version, error } => {
+                    let changed = *self.directory.changes().borrow() != directory_version;
+                    if !changed && since.elapsed() < RETRY_DELAY {
                         return Err(error);
                     }
                     self.dial(node, alpn, &slot);
@@ -124,8 +124,8 @@ impl Links {
                 Slot::Idle => self.dial(node, alpn, &slot),
             }
             // This fails only if all senders are dropped, and `slot` is a sender.
-            let _ = seen.changed().await;
-            if let Slot::Down { error, .. } = &*seen.borrow() {
+            let _ = receiver.changed().await;
+            if let Slot::Down { error, .. } = &*receiver.borrow() {
                 return Err(error.clone());
             }
         }
@@ -142,11 +142,11 @@ impl Links {
         let Some(dismissal) = Dismissal::of(reason) else { return Ok(()) };
         self.endpoint.set_dismissal(Some(dismissal));
         slot.send_if_modified(|now| {
-            let ended = matches!(now, Slot::Up(link) if link.close_reason().is_some());
-            if ended {
+            let is_closed = matches!(now, Slot::Up(link) if link.close_reason().is_some());
+            if is_closed {
                 *now = Slot::Idle;
             }
-            ended
+            is_closed
         });
         Err(LinkError::Dismissal { node: node.clone(), dismissal })
     }
@@ -177,7 +177,7 @@ impl Links {
         &self,
         node: &NodeId,
         alpn: Alpn,
-        question: &Q,
+        request: &Q,
     ) -> Result<A, LinkError> {
         let link = self.get_or_connect(node, alpn).await?;
         let streams = match link.open_bi().await {
@@ -186,8 +186,8 @@ impl Links {
             Err(error) if Dismissal::of(&error).is_none() => self.open(node, alpn).await,
             Err(source) => Err(LinkError::Stream { node: node.clone(), source }),
         };
-        let told = || link.close_reason().as_ref().and_then(Dismissal::of);
-        let spoken = |error| match told() {
+        let close_reason = || link.close_reason().as_ref().and_then(Dismissal::of);
+        let spoken = |error| match close_reason() {
             Some(dismissal) => LinkError::Dismissal { node: node.clone(), dismissal },
             None => error,
         };
@@ -195,12 +195,12 @@ impl Links {
         let failed = |error: FrameError| {
             spoken(LinkError::Frame { node: node.clone(), reason: error.to_string() })
         };
-        write_frame(&mut send, question).await.map_err(failed)?;
+        write_frame(&mut send, request).await.map_err(failed)?;
         // Ignore a failure here, because reading the response returns a more useful error.
         let _ = send.finish();
-        let answer = read_frame(&mut receive).await.map_err(failed)?;
+        let response = read_frame(&mut receive).await.map_err(failed)?;
         consume_end(&mut receive);
-        answer.ok_or_else(|| spoken(LinkError::NoResponse(node.clone())))
+        response.ok_or_else(|| spoken(LinkError::NoResponse(node.clone())))
     }
 
     /// Runs a loop that closes links to a node's previous address. Such links receive no packets
@@ -210,40 +210,40 @@ impl Links {
         // Keyed by link ID and the address at which its node was last seen.
         let mut watched: BTreeMap<(usize, SocketAddr), SuspectLink> = BTreeMap::new();
         loop {
-            let (left, standing) = self.suspect_links();
-            watched.retain(|(id, _), _| standing.contains(id));
+            let (left, open_ids) = self.suspect_links();
+            watched.retain(|(id, _), _| open_ids.contains(id));
             let mut doubted = false;
-            for (link, elsewhere) in &left {
-                let heard = link.stats().udp_rx.datagrams;
+            for (link, new_address) in &left {
+                let received = link.stats().udp_rx.datagrams;
                 let now = Instant::now();
                 let fresh =
-                    SuspectLink { packets: heard, since: now, suspected_at: now, is_alive: false };
-                let known = watched.entry((link.stable_id(), *elsewhere)).or_insert(fresh);
-                if known.is_alive {
+                    SuspectLink { packets: received, since: now, suspected_at: now, is_alive: false };
+                let suspect = watched.entry((link.stable_id(), *new_address)).or_insert(fresh);
+                if suspect.is_alive {
                     continue;
                 }
-                if known.packets != heard {
-                    (known.packets, known.since) = (heard, now);
+                if suspect.packets != received {
+                    (suspect.packets, suspect.since) = (received, now);
                     // If packets still arrive after the timeout, the node is reachable at both
                     // addresses.
-                    known.is_alive = known.suspected_at.elapsed() >= STALE_LINK_TIMEOUT;
-                } else if known.since.elapsed() >= STALE_LINK_TIMEOUT {
+                    suspect.is_alive = suspect.suspected_at.elapsed() >= STALE_LINK_TIMEOUT;
+                } else if suspect.since.elapsed() >= STALE_LINK_TIMEOUT {
                     tracing::debug!(address = %link.remote_address(), "closing link to a node's previous address");
                     link.close(
                         1u32.into(),
                         b"nothing is heard here, and the node was seen elsewhere",
                     );
                 }
-                doubted |= !known.is_alive;
+                doubted |= !suspect.is_alive;
             }
-            let news = match !doubted {
+            let changed = match !doubted {
                 true => changes.changed().await,
                 false => match tokio::time::timeout(POLL_INTERVAL, changes.changed()).await {
-                    Ok(news) => news,
+                    Ok(changed) => changed,
                     Err(_) => Ok(()),
                 },
             };
-            if news.is_err() {
+            if changed.is_err() {
                 return;
             }
         }
@@ -253,21 +253,21 @@ impl Links {
     /// the IDs of all open links.
     fn suspect_links(&self) -> (Vec<(Connection, SocketAddr)>, BTreeSet<usize>) {
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let standing = slots.iter().filter_map(|((node, _), slot)| match &*slot.borrow() {
+        let open_links = slots.iter().filter_map(|((node, _), slot)| match &*slot.borrow() {
             Slot::Up(link) if link.close_reason().is_none() => Some((node.clone(), link.clone())),
             _ => None,
         });
-        let all: Vec<(NodeId, Connection)> = standing.collect();
+        let all: Vec<(NodeId, Connection)> = open_links.collect();
         drop(slots);
         let ids = all.iter().map(|(_, link)| link.stable_id()).collect();
         // Canonicalize, because IPv6 sockets report IPv4 addresses in mapped form.
-        let one =
+        let canonical =
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let elsewhere = |(node, link): (NodeId, Connection)| {
-            let latest = one(self.directory.addresses_seen(&node).first().copied()?);
-            (latest != one(link.remote_address())).then_some((link, latest))
+        let moved = |(node, link): (NodeId, Connection)| {
+            let latest = canonical(self.directory.addresses_seen(&node).first().copied()?);
+            (latest != canonical(link.remote_address())).then_some((link, latest))
         };
-        (all.into_iter().filter_map(elsewhere).collect(), ids)
+        (all.into_iter().filter_map(moved).collect(), ids)
     }
 
     /// Returns the number of packets received on the open link to `node`.
@@ -281,8 +281,8 @@ impl Links {
     /// Closes every link to `node`, for example after its removal.
     pub fn drop_links(&self, node: &NodeId, reason: &str) {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        slots.retain(|(known, _), slot| {
-            if known != node {
+        slots.retain(|(node_id, _), slot| {
+            if node_id != node {
                 return true;
             }
             if let Slot::Up(link) = &*slot.borrow() {
@@ -300,7 +300,7 @@ impl Links {
 
     /// Starts connecting, unless an attempt is already in progress.
     fn dial(&self, node: &NodeId, alpn: Alpn, slot: &SharedSlot) {
-        let begun = slot.send_if_modified(|now| {
+        let started = slot.send_if_modified(|now| {
             let idle = match now {
                 Slot::Dialling => false,
                 Slot::Up(link) => link.close_reason().is_some(),
@@ -311,20 +311,20 @@ impl Links {
             }
             idle
         });
-        if !begun {
+        if !started {
             return;
         }
         let (endpoint, directory) = (self.endpoint.clone(), self.directory.clone());
         let (node, slot) = (node.clone(), slot.clone());
         tokio::spawn(async move {
-            let book = *directory.changes().borrow();
+            let directory_version = *directory.changes().borrow();
             let outcome = race(&endpoint, &directory.addresses(&node), &node, alpn).await;
             slot.send_replace(match outcome {
                 Ok((link, role)) => {
                     directory.record(&node, role, link.remote_address());
                     Slot::Up(link)
                 }
-                Err(error) => Slot::Down { since: Instant::now(), book, error },
+                Err(error) => Slot::Down { since: Instant::now(), book: directory_version, error },
             });
         });
     }
@@ -343,9 +343,9 @@ async fn race(
     node: &NodeId,
     alpn: Alpn,
 ) -> Result<(Connection, bramble_core::model::NodeRole), LinkError> {
-    let dial = |(turn, address): (usize, &SocketAddr)| {
+    let dial = |(index, address): (usize, &SocketAddr)| {
         let address = *address;
-        let wait = STAGGER * u32::try_from(turn).unwrap_or(u32::MAX);
+        let wait = STAGGER * u32::try_from(index).unwrap_or(u32::MAX);
         async move {
             tokio::time::sleep(wait).await;
             endpoint.connect(address, alpn, Some(node)).await

@@ -49,7 +49,7 @@ pub async fn probe(
         .iter()
         .map(|address| endpoint.connect(*address, Alpn::Peer, Some(node)))
         .collect();
-    let here = async {
+    let connected = async {
         while let Some(dialled) = handshakes.next().await {
             if let Ok(link) = dialled {
                 link.connection.close(0u32.into(), b"a look");
@@ -58,11 +58,11 @@ pub async fn probe(
         }
         std::future::pending::<()>().await;
     };
-    let answers = join_all(addresses.iter().map(|address| host_responds(*address)));
+    let responses = join_all(addresses.iter().map(|address| host_responds(*address)));
     tokio::select! {
-        () = here => NodeProbeResult::Here,
+        () = connected => NodeProbeResult::Here,
         // The host check always takes its full timeout, so the handshakes have had just as long.
-        answers = answers => match answers.into_iter().any(|answers| answers) {
+        responses = responses => match responses.into_iter().any(|responses| responses) {
             true => NodeProbeResult::MachineOnly,
             false => NodeProbeResult::Silent,
         },
@@ -74,43 +74,43 @@ async fn host_responds(address: SocketAddr) -> bool {
     let started = tokio::time::Instant::now();
     let any = async {
         tokio::select! {
-            refused = reports_port_closed(address) => refused,
+            port_closed = reports_port_closed(address) => port_closed,
             () = echo::tcp(address) => true,
             () = echo::ping(address.ip()) => true,
         }
     };
-    let answered = tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false);
+    let responded = tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false);
     tokio::time::sleep_until(started + PROBE_TIMEOUT).await;
-    answered
+    responded
 }
 
 /// Resolves if the host reports that this UDP port is closed. No response is inconclusive, so the
 /// future then stays pending.
 async fn reports_port_closed(address: SocketAddr) -> bool {
-    let ask = async {
-        let own: SocketAddr = match address {
+    let attempt = async {
+        let local_addr: SocketAddr = match address {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
             SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
         };
-        let socket = UdpSocket::bind(own).await.ok()?;
+        let socket = UdpSocket::bind(local_addr).await.ok()?;
         socket.connect(address).await.ok()?;
-        let mut answer = [0; 1];
+        let mut buffer = [0; 1];
         loop {
             let sent = socket.send(&PROBE_PACKET).await;
-            let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-            if sent.as_ref().is_err_and(refused) {
+            let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+            if sent.as_ref().is_err_and(is_refused) {
                 return Some(true);
             }
-            let heard = tokio::time::timeout(RESEND_INTERVAL, socket.recv(&mut answer)).await;
-            match heard {
-                Ok(Err(error)) if refused(&error) => return Some(true),
+            let received = tokio::time::timeout(RESEND_INTERVAL, socket.recv(&mut buffer)).await;
+            match received {
+                Ok(Err(error)) if is_refused(&error) => return Some(true),
                 Ok(_) => tokio::time::sleep(RESEND_INTERVAL).await,
                 Err(_) => {}
             }
         }
     };
-    match ask.await {
-        Some(refused) => refused,
+    match attempt.await {
+        Some(is_refused) => is_refused,
         None => std::future::pending().await,
     }
 }
@@ -134,23 +134,23 @@ mod tests {
     #[tokio::test]
     async fn a_running_node_is_distinguished_from_a_running_host() {
         let ca = ClusterCa::generate("c").expect("mints");
-        let ((own, _), (there, node)) = (side(&ca), side(&ca));
-        let address = there.local_addr().expect("bound");
-        assert_eq!(probe(&own, &node, &[]).await, NodeProbeResult::Unknown);
-        assert_eq!(probe(&own, &node, &[address]).await, NodeProbeResult::Here);
+        let ((local, _), (remote, node)) = (side(&ca), side(&ca));
+        let address = remote.local_addr().expect("bound");
+        assert_eq!(probe(&local, &node, &[]).await, NodeProbeResult::Unknown);
+        assert_eq!(probe(&local, &node, &[address]).await, NodeProbeResult::Here);
         let mute = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
         let mute_address = mute.local_addr().expect("bound");
-        assert_eq!(probe(&own, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
-        assert_eq!(probe(&own, &node, &[mute_address, address]).await, NodeProbeResult::Here);
+        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
+        assert_eq!(probe(&local, &node, &[mute_address, address]).await, NodeProbeResult::Here);
         let (other, _) = side(&ca);
         let other_address = other.local_addr().expect("bound");
         assert_eq!(
-            probe(&own, &node, &[other_address]).await,
+            probe(&local, &node, &[other_address]).await,
             NodeProbeResult::MachineOnly,
             "another node"
         );
         drop(mute);
-        assert_eq!(probe(&own, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
+        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
     }
 }
 

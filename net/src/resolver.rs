@@ -116,9 +116,9 @@ fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
     }
     let name = normalized(host);
     let entry = |line: &str| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let ip: IpAddr = words.next()?.parse().ok()?;
-        words.any(|alias| normalized(alias) == name).then_some(ip)
+        let mut fields = line.split('#').next()?.split_whitespace();
+        let ip: IpAddr = fields.next()?.parse().ok()?;
+        fields.any(|alias| normalized(alias) == name).then_some(ip)
     };
     let listed: Vec<IpAddr> = hosts_file.lines().filter_map(entry).collect();
     if listed.is_empty() && (name == "localhost" || name.ends_with(".localhost")) {

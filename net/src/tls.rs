@@ -58,18 +58,18 @@ pub(super) struct NodeTrustStore {
 
 impl NodeTrustStore {
     fn verify(&self, end_entity: &CertificateDer<'_>) -> Result<(), Error> {
-        let mut refused = Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let mut last_error = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         for ca in &self.cas {
             match verify_chain(end_entity, &roots_of(ca)?) {
                 Ok(()) => return Ok(()),
-                Err(error) => refused = error,
+                Err(error) => last_error = error,
             }
         }
         // The node ID is the hash of the public key, and the handshake proves possession of the
         // private key.
         match peer_of(end_entity) {
             Ok(peer) if peer.is_master() && self.pinned.contains(&peer.node_id) => Ok(()),
-            _ => Err(refused),
+            _ => Err(last_error),
         }
     }
 }

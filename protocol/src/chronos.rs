@@ -166,7 +166,7 @@ fn files(written: &Map<String, Value>) -> (Value, Value) {
 }
 
 /// Fills in a container with all fields that Chronos outputs.
-fn container(given: &Value) -> Value {
+fn container(source: &Value) -> Value {
     let mut all = json!({
         "type": "DOCKER",
         "network": "HOST",
@@ -175,7 +175,7 @@ fn container(given: &Value) -> Value {
         "forcePullImage": false,
         "parameters": [],
     });
-    for (key, value) in given.as_object().into_iter().flatten() {
+    for (key, value) in source.as_object().into_iter().flatten() {
         all[key] = value.clone();
     }
     all
@@ -207,8 +207,8 @@ pub fn status(record: &JobRecord) -> &'static str {
 /// send it.
 pub fn string_list(value: &Value) -> Option<Vec<String>> {
     if let Value::String(text) = value {
-        let words = text.split([',', ' ']).map(str::trim).filter(|word| !word.is_empty());
-        return Some(words.map(str::to_string).collect());
+        let items = text.split([',', ' ']).map(str::trim).filter(|item| !item.is_empty());
+        return Some(items.map(str::to_string).collect());
     }
-    value.as_array()?.iter().map(|one| one.as_str().map(str::to_string)).collect()
+    value.as_array()?.iter().map(|element| element.as_str().map(str::to_string)).collect()
 }

@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn common_mistakes_get_a_hint() {
-        for (text, named) in [
+        for (text, hint) in [
             ("```json\n{}\n```", "```"),
             ("{\n  // the shop\n  \"id\": \"a\"}", "comments"),
             ("{\"id\": \"a\" # shop\n}", "comments"),
@@ -73,7 +73,7 @@ mod tests {
             ("{\"id\": \"a\"", "EOF"),
         ] {
             let error = read(text.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(named) && error.contains("line"), "{text}: {error}");
+            assert!(error.contains(hint) && error.contains("line"), "{text}: {error}");
         }
     }
 }

@@ -27,8 +27,8 @@ impl LinePrefixer {
             end
         };
         let rest = self.partial.split_off(end);
-        let whole = std::mem::replace(&mut self.partial, rest);
-        self.prefixed(&whole)
+        let complete = std::mem::replace(&mut self.partial, rest);
+        self.prefixed(&complete)
     }
 
     /// Returns the remaining unterminated line.
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(lines.push(b"one\ntw"), b"a | one\n");
         assert_eq!(lines.push(b"o\n\nthr"), b"a | two\na | \n");
         assert_eq!(lines.flush(), b"a | thr\n");
-        let mut plain = LinePrefixer::new("");
-        assert_eq!((plain.push(b"tw"), plain.flush()), (b"tw".to_vec(), Vec::new()));
+        let mut unprefixed = LinePrefixer::new("");
+        assert_eq!((unprefixed.push(b"tw"), unprefixed.flush()), (b"tw".to_vec(), Vec::new()));
     }
 }

@@ -149,13 +149,13 @@ pub struct CertificateUpdate {
 }
 
 impl CertificateUpdate {
-    /// Applies the update to `known`.
-    pub fn apply(self, known: &mut BTreeMap<String, Secret>) {
+    /// Applies the update to `certificates`.
+    pub fn apply(self, certificates: &mut BTreeMap<String, Secret>) {
         if self.anew {
-            known.clear();
+            certificates.clear();
         }
-        known.extend(self.put);
-        self.remove.iter().for_each(|host| drop(known.remove(host)));
+        certificates.extend(self.put);
+        self.remove.iter().for_each(|host| drop(certificates.remove(host)));
     }
 
     /// Computes the difference between two certificate sets, split into messages of bounded size.
@@ -163,22 +163,22 @@ impl CertificateUpdate {
         before: Option<&BTreeMap<String, Secret>>,
         now: &BTreeMap<String, Secret>,
     ) -> Vec<CertificateUpdate> {
-        let known = |host: &str| before.and_then(|before| before.get(host));
-        let changed = now.iter().filter(|(host, one)| known(host) != Some(*one));
+        let previous = |host: &str| before.and_then(|before| before.get(host));
+        let changed = now.iter().filter(|(host, certificate)| previous(host) != Some(*certificate));
         let changed: Vec<(String, Secret)> =
-            changed.map(|(host, one)| (host.clone(), one.clone())).collect();
-        let gone =
+            changed.map(|(host, certificate)| (host.clone(), certificate.clone())).collect();
+        let removed =
             before.into_iter().flat_map(BTreeMap::keys).filter(|host| !now.contains_key(*host));
-        let mut news = vec![CertificateUpdate {
+        let mut updates = vec![CertificateUpdate {
             anew: before.is_none(),
             put: BTreeMap::new(),
-            remove: gone.cloned().collect(),
+            remove: removed.cloned().collect(),
         }];
         for some in changed.chunks(CERTIFICATES_MAX) {
-            news.push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
+            updates.push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
         }
-        news.retain(|one| *one != CertificateUpdate::default());
-        news
+        updates.retain(|certificate| *certificate != CertificateUpdate::default());
+        updates
     }
 }
 
@@ -188,10 +188,10 @@ pub struct ServiceUpdateAssembler(Option<ServiceTable>);
 
 impl ServiceUpdateAssembler {
     /// Applies a message and returns the new table, or `None` if the update is not complete yet.
-    pub fn push(&mut self, known: &ServiceTable, news: ServiceUpdate) -> Option<ServiceTable> {
-        let mut table = self.0.take().unwrap_or_else(|| known.clone());
-        let more = news.more;
-        news.apply(&mut table);
+    pub fn push(&mut self, current: &ServiceTable, update: ServiceUpdate) -> Option<ServiceTable> {
+        let mut table = self.0.take().unwrap_or_else(|| current.clone());
+        let more = update.more;
+        update.apply(&mut table);
         match more {
             true => {
                 self.0 = Some(table);
@@ -213,9 +213,9 @@ impl ServiceUpdate {
             before
                 .services
                 .get(id)
-                .is_some_and(|known| Arc::ptr_eq(known, service) || known == service)
+                .is_some_and(|previous| Arc::ptr_eq(previous, service) || previous == service)
         };
-        let mut news = vec![ServiceUpdate {
+        let mut updates = vec![ServiceUpdate {
             anew,
             remove: before
                 .services
@@ -230,20 +230,20 @@ impl ServiceUpdate {
         let mut tasks = 0;
         for (id, service) in now.services.iter().filter(|(id, service)| !same(id, service)) {
             if tasks > UPDATE_TASKS_MAX {
-                (tasks, news) = (0, [news, vec![ServiceUpdate::default()]].concat());
+                (tasks, updates) = (0, [updates, vec![ServiceUpdate::default()]].concat());
             }
             tasks += 1 + service.backends.len();
-            news.last_mut().expect("there is one").put.insert(id.clone(), service.clone());
+            updates.last_mut().expect("there is one").put.insert(id.clone(), service.clone());
         }
-        news.retain(|one| *one != ServiceUpdate::default());
-        if news.is_empty() && before.proof != now.proof {
-            news.push(ServiceUpdate::default());
+        updates.retain(|update| *update != ServiceUpdate::default());
+        if updates.is_empty() && before.proof != now.proof {
+            updates.push(ServiceUpdate::default());
         }
-        news.iter_mut().for_each(|one| one.proof.clone_from(&now.proof));
-        if let Some((_, before)) = news.split_last_mut() {
-            before.iter_mut().for_each(|one| one.more = true);
+        updates.iter_mut().for_each(|update| update.proof.clone_from(&now.proof));
+        if let Some((_, before)) = updates.split_last_mut() {
+            before.iter_mut().for_each(|update| update.more = true);
         }
-        news
+        updates
     }
 
     fn apply(self, table: &mut ServiceTable) {
@@ -480,24 +480,24 @@ mod tests {
 
     #[test]
     fn service_tables_are_replicated_by_deltas() {
-        let (mut held, mut follower) = (table(3, 1, 7), ServiceUpdateAssembler::default());
+        let (mut replica, mut follower) = (table(3, 1, 7), ServiceUpdateAssembler::default());
         let mut last = None;
-        let mut one = table(20, 2, 1);
-        one.services.insert(AppId::new("/x"), table(1, 1, 9).services[&AppId::new("/a0")].clone());
+        let mut extended = table(20, 2, 1);
+        extended.services.insert(AppId::new("/x"), table(1, 1, 9).services[&AppId::new("/a0")].clone());
         let steps =
-            [table(20, 2, 1), one, table(19, 2, 1), table(2_000, 5, 1), ServiceTable::default()];
+            [table(20, 2, 1), extended, table(19, 2, 1), table(2_000, 5, 1), ServiceTable::default()];
         let messages = [1, 1, 1, 3, 1];
         for (table, messages) in steps.into_iter().zip(messages) {
-            let news = ServiceUpdate::between(last.as_ref(), &table);
-            assert_eq!(news.len(), messages);
+            let updates = ServiceUpdate::between(last.as_ref(), &table);
+            assert_eq!(updates.len(), messages);
             assert!(ServiceUpdate::between(Some(&table), &table).is_empty());
-            for (number, news) in news.into_iter().enumerate() {
-                match follower.push(&held, news) {
-                    Some(now) => held = now,
+            for (number, updates) in updates.into_iter().enumerate() {
+                match follower.push(&replica, updates) {
+                    Some(now) => replica = now,
                     None => assert!(number + 1 < messages),
                 }
             }
-            assert_eq!(held, table);
+            assert_eq!(replica, table);
             last = Some(table);
         }
         // When one app with five tasks changes, each agent receives only that app.
@@ -505,10 +505,10 @@ mod tests {
         let mut after = before.clone();
         let changed = table(1, 5, 31_001).services[&AppId::new("/a0")].clone();
         after.services.insert(AppId::new("/a0"), changed);
-        let [news] = &ServiceUpdate::between(Some(&before), &after)[..] else {
+        let [updates] = &ServiceUpdate::between(Some(&before), &after)[..] else {
             panic!("one message")
         };
-        let frame = crate::codec::to_frame(&ToAgent::Services(news.clone())).expect("encodes");
+        let frame = crate::codec::to_frame(&ToAgent::Services(updates.clone())).expect("encodes");
         assert!(frame.len() < 1024, "{} bytes", frame.len());
         // An empty cluster also sends a table, which clears the agent's previous one.
         assert_eq!(ServiceUpdate::between(None, &ServiceTable::default()).len(), 1);

@@ -9,15 +9,15 @@ use time::{OffsetDateTime, UtcOffset};
 pub fn format(time: Time) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let moment = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
+    let datetime = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
         .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    moment.format(&form).unwrap_or_default()
+    datetime.format(&form).unwrap_or_default()
 }
 
 /// Parses an RFC 3339 timestamp with any offset. Returns `None` if the text is invalid.
 pub fn parse(text: &str) -> Option<Time> {
-    let moment = OffsetDateTime::parse(text, &Rfc3339).ok()?.to_offset(UtcOffset::UTC);
-    u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok().map(Time)
+    let datetime = OffsetDateTime::parse(text, &Rfc3339).ok()?.to_offset(UtcOffset::UTC);
+    u64::try_from(datetime.unix_timestamp_nanos() / 1_000_000).ok().map(Time)
 }
 
 #[cfg(test)]

@@ -73,11 +73,11 @@ impl AppTraffic {
     /// Returns the latency percentile in ms, or `None` if it falls in the overflow bucket.
     pub fn percentile_ms(&self, percent: u64) -> Option<u64> {
         let (total, mut sum) = (self.latency.iter().sum::<u64>(), 0);
-        let place = self.latency.iter().position(|count| {
+        let bucket = self.latency.iter().position(|count| {
             sum += count;
             sum * 100 >= total * percent
         });
-        place.filter(|place| place + 1 < self.latency.len()).map(|place| 1 << place)
+        bucket.filter(|bucket| bucket + 1 < self.latency.len()).map(|bucket| 1 << bucket)
     }
 }
 

@@ -28,9 +28,9 @@ fn main() -> Result<(), ScheduleError> {
     }
     for (what, at) in [("none", NOW), ("all", NOW.plus_ms(86_400_000))] {
         let mut took = [(); ROUNDS].map(|()| {
-            let began = Instant::now();
+            let started = Instant::now();
             black_box(due(black_box(&state), at, at));
-            began.elapsed()
+            started.elapsed()
         });
         took.sort();
         let median = took[ROUNDS / 2];

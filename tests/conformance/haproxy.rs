@@ -138,9 +138,9 @@ fn requests_reach_every_instance_and_follow_scaling() {
     let second = proxy(&node, Some(&first));
     assert_served_by(&node, 9080, &three);
 
-    let one = host_ports(&scale(&node, "shop/web", 1));
+    let remaining = host_ports(&scale(&node, "shop/web", 1));
     let third = proxy(&node, Some(&second));
-    assert_served_by(&node, 9080, &one);
+    assert_served_by(&node, 9080, &remaining);
 
     // No instance: the line stays in the list, and HAProxy has no server for the port.
     scale(&node, "shop/web", 0);
@@ -193,8 +193,8 @@ fn the_haproxy_command_keeps_haproxy_up_to_date() {
     assert_served_by(&node, 9082, &three);
     watching.kill().expect("it ran");
     watching.wait().expect("it ended");
-    let end = format!("kill $(cat {pid})");
-    assert!(node.inside("sh").args(["-c", &end]).status().expect("sh runs").success());
+    let kill_command = format!("kill $(cat {pid})");
+    assert!(node.inside("sh").args(["-c", &kill_command]).status().expect("sh runs").success());
 }
 
 fn load(node: &Node, image: &BusyboxImage) {

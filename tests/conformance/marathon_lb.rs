@@ -52,8 +52,8 @@ impl Balancer {
         let script = node.root().join("pids.lua");
         std::fs::write(&script, PIDS).expect("it is written");
         let file = node.root().join("marathon-lb.cfg");
-        let mut told = configuration(&script, &[]);
-        std::fs::write(&file, &told).expect("it is written");
+        let mut applied = configuration(&script, &[]);
+        std::fs::write(&file, &applied).expect("it is written");
         let mut version = 0;
         let mut command = Server::command(node, "haproxy");
         command.args(["-W", "-f"]).arg(&file);
@@ -68,14 +68,14 @@ impl Balancer {
         let first = Pid::from_raw(proxy.pid() as i32);
         let follower = std::thread::spawn(move || {
             for _ in lines.map_while(Result::ok).filter(|line| line.starts_with("data:")) {
-                let wanted = configuration(&script, &apps(network));
-                if wanted != told {
+                let desired = configuration(&script, &apps(network));
+                if desired != applied {
                     version += 1;
                     let socket = file.with_extension(version.to_string());
-                    let text = format!("{wanted}global\n  stats socket {}\n", socket.display());
+                    let text = format!("{desired}global\n  stats socket {}\n", socket.display());
                     std::fs::write(&file, text).expect("it is written");
                     reload(first, &socket);
-                    told = wanted;
+                    applied = desired;
                 }
             }
         });
@@ -95,21 +95,21 @@ impl Drop for Balancer {
 /// Makes HAProxy start a worker with the current configuration. It takes over the ports while the
 /// previous worker drains. `socket` is a path that only the current configuration uses.
 fn reload(first: Pid, socket: &Path) {
-    let mut told: Option<Instant> = None;
+    let mut last_signal: Option<Instant> = None;
     eventually("HAProxy with its new configuration", || {
         // HAProxy ignores the signal while it is starting.
-        if told.is_none_or(|told| told.elapsed() > STARTUP_TIME) {
+        if last_signal.is_none_or(|last_signal| last_signal.elapsed() > STARTUP_TIME) {
             kill(first, Signal::SIGUSR2).expect("HAProxy runs");
-            told = Some(Instant::now());
+            last_signal = Some(Instant::now());
         }
         socket.exists().then_some(())
     });
 }
 
 fn apps(network: u32) -> Vec<Value> {
-    let answer = request(network, ("GET", "/v2/apps?embed=apps.tasks"), None, EVENTUALLY_TIMEOUT);
-    let answer = answer.expect("the node answers").expect(200).json();
-    answer["apps"].as_array().expect("a list of apps").clone()
+    let response = request(network, ("GET", "/v2/apps?embed=apps.tasks"), None, EVENTUALLY_TIMEOUT);
+    let response = response.expect("the node answers").expect(200).json();
+    response["apps"].as_array().expect("a list of apps").clone()
 }
 
 /// Returns the tasks that can receive requests.
@@ -135,8 +135,8 @@ fn configuration(script: &Path, apps: &[Value]) -> String {
     for app in apps {
         let label = |name: &str| app["labels"][name].as_str();
         let (group, port) = (label("HAPROXY_DEPLOYMENT_GROUP"), label("HAPROXY_0_PORT"));
-        let Some(place) = group.zip(port) else { continue };
-        groups.entry(place).or_default().push(app);
+        let Some(key) = group.zip(port) else { continue };
+        groups.entry(key).or_default().push(app);
     }
     for ((group, port), mut apps) in groups {
         apps.sort_by_key(|app| app["labels"]["HAPROXY_DEPLOYMENT_STARTED_AT"].as_str());

@@ -33,15 +33,15 @@ fn prometheus_scrapes_what_it_discovers() {
     command.arg("--config.file").arg(&file);
     let log = node.root().join("prometheus.log");
     let _server = Server::start(&node, command, &log, "http://localhost:9090/-/ready");
-    let asked = |path: &str| -> Option<Value> {
+    let query = |path: &str| -> Option<Value> {
         let url = format!("http://localhost:9090/api/v1/{path}");
         let output = node.inside("curl").args(["-sS", "-m", "5", &url]).output().ok()?;
         serde_json::from_slice(&output.stdout).ok()
     };
     eventually("metrics from both tasks", || {
-        let found = asked("query?query=sold_total")?["data"]["result"].as_array()?.clone();
+        let found = query("query?query=sold_total")?["data"]["result"].as_array()?.clone();
         let good =
-            found.iter().all(|one| one["value"][1] == "7" && one["metric"]["job"] == "marathon");
+            found.iter().all(|series| series["value"][1] == "7" && series["metric"]["job"] == "marathon");
         (found.len() == 2 && good).then_some(())
     });
 }
@@ -66,10 +66,10 @@ fn dashboard_and_alerts_use_exported_metrics() {
     let classic = |line: &&str| {
         ["marathon_", "bramble_agents_", "bramble_log_"].iter().any(|name| line.contains(name))
     };
-    let own: String =
+    let native_metrics: String =
         metrics.lines().filter(|line| !classic(line)).map(|line| format!("{line}\n")).collect();
     let file = node.root().join("own");
-    std::fs::write(&file, own).expect("it is written");
+    std::fs::write(&file, native_metrics).expect("it is written");
     let mut lint = Command::new("promtool");
     lint.args(["check", "metrics"]).stdin(std::fs::File::open(&file).expect("it is there"));
     succeed(lint);
@@ -78,12 +78,12 @@ fn dashboard_and_alerts_use_exported_metrics() {
     names.arg(tests.join("conformance/monitoring/check.py")).arg(&all);
     println!("{}", succeed(names));
     let examples = tests.join("../examples/monitoring");
-    for words in [
+    for args in [
         &["test", "rules", "alerts_test.yml"][..],
         &["check", "config", "--syntax-only", "prometheus.yml"],
     ] {
         let mut promtool = Command::new("promtool");
-        promtool.args(words).current_dir(&examples);
+        promtool.args(args).current_dir(&examples);
         succeed(promtool);
     }
 }

@@ -20,17 +20,17 @@ fn definition(node: &Node, id: &str) -> Value {
 }
 
 /// Returns whether the response contains everything in the request. It may also contain defaults.
-fn is_superset(shown: &Value, asked: &Value) -> bool {
-    match (shown, asked) {
-        (Value::Object(shown), Value::Object(asked)) => asked
+fn is_superset(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => expected
             .iter()
-            .all(|(key, asked)| shown.get(key).is_some_and(|shown| is_superset(shown, asked))),
-        (Value::Array(shown), Value::Array(asked)) => {
-            shown.len() == asked.len()
-                && shown.iter().zip(asked).all(|(shown, asked)| is_superset(shown, asked))
+            .all(|(key, expected)| actual.get(key).is_some_and(|actual| is_superset(actual, expected))),
+        (Value::Array(actual), Value::Array(expected)) => {
+            actual.len() == expected.len()
+                && actual.iter().zip(expected).all(|(actual, expected)| is_superset(actual, expected))
         }
-        (Value::Number(shown), Value::Number(asked)) => shown.as_f64() == asked.as_f64(),
-        (shown, asked) => shown == asked,
+        (Value::Number(actual), Value::Number(expected)) => actual.as_f64() == expected.as_f64(),
+        (actual, expected) => actual == expected,
     }
 }
 
@@ -43,12 +43,12 @@ fn every_pod_round_trips() {
     let node = Node::builder().arg("--allow-host-volumes").start();
     for name in SAMPLES {
         let text = sample(name);
-        let asked: Value = serde_json::from_str(&text).expect("a sample is JSON");
-        let id = asked["id"].as_str().expect("an id");
-        let answer = node.api("POST", "/v2/pods", Some(&text)).expect(201);
-        assert!(answer.header("marathon-deployment-id").is_some(), "{name}");
+        let request: Value = serde_json::from_str(&text).expect("a sample is JSON");
+        let id = request["id"].as_str().expect("an id");
+        let response = node.api("POST", "/v2/pods", Some(&text)).expect(201);
+        assert!(response.header("marathon-deployment-id").is_some(), "{name}");
         let pod = definition(&node, id);
-        assert!(is_superset(&pod, &asked), "{name}: {pod} for {asked}");
+        assert!(is_superset(&pod, &request), "{name}: {pod} for {request}");
         let back = pod.to_string();
         node.api("PUT", &format!("/v2/pods{id}?force=true"), Some(&back)).expect(200);
         assert_eq!(definition(&node, id), pod, "{name}");

@@ -81,35 +81,35 @@ fn collect_legacy_fields(at: &str, value: &Value, found: &mut Vec<String>) {
 }
 
 /// Asserts that the canonical form contains everything in the request, under its current name.
-fn assert_preserved(name: &str, asked: &Value, app: &Value) {
+fn assert_preserved(name: &str, request: &Value, app: &Value) {
     for key in ["cmd", "cpus", "mem", "instances", "labels", "constraints", "upgradeStrategy"] {
-        let unset = asked[key].is_null() || asked[key].as_array().is_some_and(Vec::is_empty);
+        let unset = request[key].is_null() || request[key].as_array().is_some_and(Vec::is_empty);
         if unset {
             continue;
         }
-        let same = match (asked[key].as_f64(), app[key].as_f64()) {
-            (Some(asked), Some(shown)) => asked == shown,
-            _ => asked[key] == app[key],
+        let same = match (request[key].as_f64(), app[key].as_f64()) {
+            (Some(request), Some(actual)) => request == actual,
+            _ => request[key] == app[key],
         };
-        assert!(same, "{name}: {key} is {} and was {}", app[key], asked[key]);
+        assert!(same, "{name}: {key} is {} and was {}", app[key], request[key]);
     }
-    let docker = &asked["container"]["docker"];
+    let docker = &request["container"]["docker"];
     assert_eq!(app["container"]["docker"]["image"], docker["image"], "{name}");
     let asked_mappings = docker["portMappings"].as_array();
-    let asked_mappings = asked_mappings.or(asked["container"]["portMappings"].as_array());
+    let asked_mappings = asked_mappings.or(request["container"]["portMappings"].as_array());
     for (index, mapping) in asked_mappings.into_iter().flatten().enumerate() {
-        let shown = &app["container"]["portMappings"][index];
-        assert_eq!(shown["containerPort"], mapping["containerPort"], "{name}");
-        assert!(shown["servicePort"].as_u64().is_some_and(|port| port > 0), "{name}: {shown}");
+        let actual = &app["container"]["portMappings"][index];
+        assert_eq!(actual["containerPort"], mapping["containerPort"], "{name}");
+        assert!(actual["servicePort"].as_u64().is_some_and(|port| port > 0), "{name}: {actual}");
     }
-    let mode = match docker["network"].as_str().or(asked["networks"][0]["mode"].as_str()) {
+    let mode = match docker["network"].as_str().or(request["networks"][0]["mode"].as_str()) {
         Some("BRIDGE" | "container/bridge") => "container/bridge",
         _ => "host",
     };
     assert_eq!(app["networks"][0]["mode"], mode, "{name}");
-    let files = asked["uris"].as_array().or(asked["fetch"].as_array()).map_or(0, Vec::len);
+    let files = request["uris"].as_array().or(request["fetch"].as_array()).map_or(0, Vec::len);
     assert_eq!(app["fetch"].as_array().map_or(0, Vec::len), files, "{name}");
-    for (index, check) in asked["healthChecks"].as_array().into_iter().flatten().enumerate() {
+    for (index, check) in request["healthChecks"].as_array().into_iter().flatten().enumerate() {
         assert_eq!(app["healthChecks"][index]["protocol"], check["protocol"], "{name}");
     }
 }
@@ -121,21 +121,21 @@ fn every_app_round_trips_in_canonical_form() {
     }
     let node = Node::start();
     for (name, text) in apps() {
-        let answer = node.api("POST", "/v2/apps", Some(&text));
+        let response = node.api("POST", "/v2/apps", Some(&text));
         if name == REFUSED {
-            let refused = answer.expect(422).json();
-            assert_eq!(refused["message"], "Object is not valid", "{refused}");
-            assert!(refused["details"].as_array().is_some_and(|all| !all.is_empty()), "{refused}");
+            let error = response.expect(422).json();
+            assert_eq!(error["message"], "Object is not valid", "{error}");
+            assert!(error["details"].as_array().is_some_and(|all| !all.is_empty()), "{error}");
             continue;
         }
-        assert_eq!(answer.status, 201, "{name}: {answer:?}");
-        let asked: Value = serde_json::from_str(&text).expect("a sample is JSON");
-        let id = answer.json()["id"].as_str().expect("an id").to_string();
+        assert_eq!(response.status, 201, "{name}: {response:?}");
+        let request: Value = serde_json::from_str(&text).expect("a sample is JSON");
+        let id = response.json()["id"].as_str().expect("an id").to_string();
         let app = definition(&node, &id);
         let mut old = Vec::new();
         collect_legacy_fields("", &app, &mut old);
         assert!(old.is_empty(), "{name}: {old:?} in {app}");
-        assert_preserved(&name, &asked, &app);
+        assert_preserved(&name, &request, &app);
         let path = format!("/v2/apps{id}?force=true&partialUpdate=false");
         node.api("PUT", &path, Some(&app.to_string())).expect(200);
         assert_eq!(definition(&node, &id), app, "{name}");
@@ -165,9 +165,9 @@ fn an_array_of_apps_is_one_deployment() {
         return;
     }
     let node = Node::start();
-    let answer = node.api("PUT", "/v2/apps", Some(&samples()["raml-apps-create"])).expect(200);
-    let deployment = answer.json()["deploymentId"].clone();
-    assert_eq!(answer.header("marathon-deployment-id"), deployment.as_str());
+    let response = node.api("PUT", "/v2/apps", Some(&samples()["raml-apps-create"])).expect(200);
+    let deployment = response.json()["deploymentId"].clone();
+    assert_eq!(response.header("marathon-deployment-id"), deployment.as_str());
     for id in ["/test/sleep60", "/test/sleep120"] {
         assert_eq!(node.get(&format!("/v2/apps{id}"))["app"]["instances"], 2, "{id}");
     }
@@ -201,9 +201,9 @@ fn groups_are_created_with_all_their_members() {
     ];
     for (name, id, expected) in rows {
         let text = &samples()[name];
-        let answer = node.api("POST", "/v2/groups", Some(text)).expect(201);
+        let response = node.api("POST", "/v2/groups", Some(text)).expect(201);
         let location = format!("http://localhost:8080/v2/groups{id}");
-        assert_eq!(answer.header("location"), Some(location.as_str()), "{name}");
+        assert_eq!(response.header("location"), Some(location.as_str()), "{name}");
         let mut found = Vec::new();
         members(&node.get(&format!("/v2/groups{id}")), &mut found);
         found.sort();
@@ -249,9 +249,9 @@ fn every_app_runs_with_a_substitute_command() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     for (name, text) in apps().into_iter().filter(|(name, _)| name != REFUSED) {
         let app = stand_in(&text);
-        let answer = node.api("POST", "/v2/apps", Some(&app.to_string()));
-        assert_eq!(answer.status, 201, "{name}: {answer:?}");
-        let id = answer.json()["id"].as_str().expect("an id").to_string();
+        let response = node.api("POST", "/v2/apps", Some(&app.to_string()));
+        assert_eq!(response.status, 201, "{name}: {response:?}");
+        let id = response.json()["id"].as_str().expect("an id").to_string();
         let instances = app["instances"].as_u64().unwrap_or(1) as usize;
         node.running(id.trim_start_matches('/'), instances);
         delete(&node, &id);

@@ -32,24 +32,24 @@ fn deploy(tool: &Client, node: &Node, version: &str) {
     command.arg(format!("DOCKER_REPOTAG=bramble-test/shop:{version}"));
     // The tool prints on its standard output what it waited for.
     let output = command.output().expect("it runs");
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&said));
+    let combined = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&combined));
 }
 
 /// Builds an image that serves its version slowly, so that requests are always in flight.
 fn image(version: &str) -> BusyboxImage {
-    let page = format!("#!/bin/sh\nsleep 0.1\necho\necho {version}\n");
+    let script = format!("#!/bin/sh\nsleep 0.1\necho\necho {version}\n");
     let serve = "busybox chmod +x /www/cgi-bin/index.cgi; exec httpd -f -p 80 -h /www";
     BusyboxImage::new(&format!("bramble-test/shop:{version}"), &["sh", "-c", serve])
-        .file("www/cgi-bin/index.cgi", page.as_bytes())
+        .file("www/cgi-bin/index.cgi", script.as_bytes())
 }
 
 /// Sends sequential requests, each on a new connection, and appends the responses to a file until a
 /// request fails or a file called `end` exists.
-fn client(node: &Node, port: u16, answers: &Path) -> Child {
+fn client(node: &Node, port: u16, responses: &Path) -> Child {
     let requests = "until [ -e end ]; do curl -sSf -m 60 \"$0\" >>\"$1\" 2>&1 || exit 1; done";
     let mut command = Server::command(node, "sh");
-    command.args(["-c", requests, &format!("http://localhost:{port}/")]).arg(answers);
+    command.args(["-c", requests, &format!("http://localhost:{port}/")]).arg(responses);
     command.current_dir(node.root()).spawn().expect("sh starts")
 }
 
@@ -78,22 +78,22 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     let port: u16 = port.as_str().and_then(|port| port.parse().ok()).expect("a service port");
     assert_served_by(&node, port, &["one".to_string()].into());
 
-    let answers = node.root().join("answers");
-    let clients: Vec<_> = (0..CLIENTS).map(|_| client(&node, port, &answers)).collect();
-    let said = || std::fs::read_to_string(&answers).unwrap_or_default();
-    let heard = |version: &str| {
+    let responses = node.root().join("answers");
+    let clients: Vec<_> = (0..CLIENTS).map(|_| client(&node, port, &responses)).collect();
+    let read_responses = || std::fs::read_to_string(&responses).unwrap_or_default();
+    let wait_for_version = |version: &str| {
         eventually(&format!("an answer of version {version}"), || {
-            said().lines().any(|line| line == version).then_some(())
+            read_responses().lines().any(|line| line == version).then_some(())
         });
     };
-    heard("one");
+    wait_for_version("one");
     deploy(&tool, &node, "two");
     node.deployed();
     assert_eq!(apps(&node), ["/shop/web-green"]);
-    heard("two");
+    wait_for_version("two");
     std::fs::write(node.root().join("end"), "").expect("it is written");
     for mut client in clients {
-        assert!(client.wait().expect("it ends").success(), "a request failed:\n{}", said());
+        assert!(client.wait().expect("it ends").success(), "a request failed:\n{}", read_responses());
     }
     assert_served_by(&node, port, &["two".to_string()].into());
 }

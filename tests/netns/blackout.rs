@@ -71,9 +71,9 @@ fn every_address_changes_while_a_master_is_dead() {
     let mut cluster = Cluster::form_of(hosts, 5);
     let clients = cluster.lab.clients(2);
     cluster.lab.kill(4);
-    let living = [0, 1, 2, 3];
+    let survivors = [0, 1, 2, 3];
     for round in 1..=4 {
-        cluster.leader_among(&living);
+        cluster.leader_among(&survivors);
         let since = clients.now();
         clients.until_writable(since);
         let since = clients.now();

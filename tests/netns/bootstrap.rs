@@ -39,8 +39,8 @@ impl BootstrapLab {
         let output = new.args(["cluster", "new", "home", "--json", "--out"]).arg(&out).output();
         let output = output.expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let made: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let text = |key: &str| made[key].as_str().expect("a text").to_string();
+        let created: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let text = |key: &str| created[key].as_str().expect("a text").to_string();
         let (id, token, file) = (text("cluster"), text("token"), text("foundingFile").into());
         Self { cluster, id, token, file, start: Instant::now() }
     }
@@ -101,11 +101,11 @@ impl BootstrapLab {
         let all = self.cluster.lab.everyone();
         self.cluster.wait_for("one cluster of all", || {
             let leader = self.cluster.leader_seen_by(0)?;
-            let whole = all.clone().all(|host| {
+            let converged = all.clone().all(|host| {
                 self.cluster.leader_seen_by(host) == Some(leader)
                     && self.cluster.connected(host) == Some(all.len())
             });
-            whole.then_some(())
+            converged.then_some(())
         });
         println!("{} hosts are one cluster after {:?}", all.len(), self.start.elapsed());
         for host in all {
@@ -177,11 +177,11 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     };
     let mut order: Vec<usize> = (0..8).collect();
     (1..8).rev().for_each(|n| order.swap(n, drawn(n + 1)));
-    let founder = drawn(8);
-    println!("order {order:?}, founder {founder}");
+    let bootstrap_host = drawn(8);
+    println!("order {order:?}, founder {bootstrap_host}");
     let mut file = PathBuf::new();
     for host in order {
-        match host == founder {
+        match host == bootstrap_host {
             true => file = eight.start_with_file(host),
             false => eight.start_with_token(host),
         }
@@ -190,15 +190,15 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     }
     // Kill the node before others discover it: none has joined, and the file may or may not still
     // exist.
-    eight.wait_for_log(founder, BOOTSTRAP_MESSAGE);
-    eight.cluster.lab.node_mut(founder).stop(Signal::SIGKILL);
+    eight.wait_for_log(bootstrap_host, BOOTSTRAP_MESSAGE);
+    eight.cluster.lab.node_mut(bootstrap_host).stop(Signal::SIGKILL);
     throughout(OBSERVATION_PERIOD, "no host has a cluster of its own", || {
-        (0..8).filter(|host| *host != founder).all(|host| !eight.has_an_api(host))
+        (0..8).filter(|host| *host != bootstrap_host).all(|host| !eight.has_an_api(host))
     });
-    eight.start_again_with(founder, &file);
+    eight.start_again_with(bootstrap_host, &file);
     eight.wait_for_one_cluster();
     assert!(!file.exists(), "a used bootstrap file is removed");
-    let others = (0..8).filter(|host| *host != founder);
+    let others = (0..8).filter(|host| *host != bootstrap_host);
     assert!(others.clone().all(|host| !eight.has_logged(host, BOOTSTRAP_MESSAGE)));
 }
 

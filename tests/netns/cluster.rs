@@ -71,24 +71,24 @@ impl Cluster {
 
     /// Returns a host's response to a GET request, if its status is 200.
     pub fn try_get(&self, host: usize, path: &str) -> Option<Value> {
-        let answer = self.lab.node(host).request("GET", path, None, REQUEST_TIMEOUT).ok()?;
-        (answer.status == 200).then(|| answer.json())
+        let response = self.lab.node(host).request("GET", path, None, REQUEST_TIMEOUT).ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     /// Returns the leader according to this host.
     pub fn leader_seen_by(&self, host: usize) -> Option<usize> {
         let leader = self.try_get(host, "/v2/leader")?["leader"].as_str()?.to_string();
-        let place = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
+        let leader_host = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
         self.lab
             .everyone()
-            .find(|host| self.lab.node(*host).name == place || self.lab.address(*host) == place)
+            .find(|host| self.lab.node(*host).name == leader_host || self.lab.address(*host) == leader_host)
     }
 
     /// Waits until one of these hosts reports a leader among them, and that leader agrees.
     pub fn leader_among(&self, hosts: &[usize]) -> usize {
         self.wait_for(&format!("a leader among {hosts:?}"), || {
-            let said = hosts.iter().find_map(|host| self.leader_seen_by(*host));
-            said.filter(|leader| hosts.contains(leader) && self.leader_seen_by(*leader) == said)
+            let reported = hosts.iter().find_map(|host| self.leader_seen_by(*host));
+            reported.filter(|leader| hosts.contains(leader) && self.leader_seen_by(*leader) == reported)
         })
     }
 
@@ -136,8 +136,8 @@ impl Cluster {
     fn wait_joined(&self, all: usize) {
         self.wait_for("a healthy cluster", || {
             let leader = self.leader_seen_by(0)?;
-            let whole = self.voters() == self.masters && self.connected(leader)? == all;
-            (whole && (0..self.masters).all(|host| self.leader_seen_by(host) == Some(leader)))
+            let all_joined = self.voters() == self.masters && self.connected(leader)? == all;
+            (all_joined && (0..self.masters).all(|host| self.leader_seen_by(host) == Some(leader)))
                 .then_some(())
         });
     }
@@ -149,18 +149,18 @@ impl Cluster {
 
     /// Sends a write to any of these hosts. Panics if none of them accepts it.
     pub fn write(&self, hosts: &[usize], method: &str, path: &str, body: &str) {
-        let mut said = String::new();
+        let mut last_status = String::new();
         self.wait_for(&format!("{method} {path} accepted"), || {
-            let answers = hosts.iter().map(|host| {
+            let responses = hosts.iter().map(|host| {
                 (host, self.lab.node(*host).request(method, path, Some(body), REQUEST_TIMEOUT))
             });
-            let accepted = answers.map(|(host, answer)| match answer {
-                Ok(answer) if answer.status < 300 => true,
+            let accepted = responses.map(|(host, response)| match response {
+                Ok(response) if response.status < 300 => true,
                 other => {
                     let now = format!("{host}: {other:?}");
-                    if said != now {
+                    if last_status != now {
                         println!("{method} {path} at {now}");
-                        said = now;
+                        last_status = now;
                     }
                     false
                 }

@@ -11,7 +11,7 @@ pub fn assert_consistent(cluster: &Cluster, clients: Clients) {
     assert!(written > 0, "nothing was ever acknowledged, so nothing was tested: {history:?}");
     println!("{} requests, {written} acknowledged writes", history.len());
     check(&history, INITIAL).expect("linearizable");
-    let held = cluster.lab.register();
-    assert!(held.iter().all(|value| *value == held[0]), "nodes disagree: {held:?}");
-    none_lost(&history, INITIAL, held[0]).expect("no acknowledged write is lost");
+    let values = cluster.lab.register();
+    assert!(values.iter().all(|value| *value == values[0]), "nodes disagree: {values:?}");
+    none_lost(&history, INITIAL, values[0]).expect("no acknowledged write is lost");
 }

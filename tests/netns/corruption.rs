@@ -106,13 +106,13 @@ fn is_healthy(cluster: &Cluster, victim: usize) -> bool {
 }
 
 fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
-    let seen = cluster.lab.node(victim).log().len();
+    let log_offset = cluster.lab.node(victim).log().len();
     cluster.lab.start([victim]);
     let mut restored = false;
     eventually("the cluster is healthy", || {
         assert!(cluster.lab.node_mut(victim).is_up(), "the node has exited");
         if cluster.masters == 1
-            && cluster.lab.node(0).log()[seen..].contains("log is damaged")
+            && cluster.lab.node(0).log()[log_offset..].contains("log is damaged")
             && !restored
         {
             let report = cluster.lab.node(0).doctor_reports("Raft log is damaged");
@@ -125,7 +125,7 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
         }
         is_healthy(cluster, victim).then_some(())
     });
-    let log = cluster.lab.node(victim).log().split_off(seen);
+    let log = cluster.lab.node(victim).log().split_off(log_offset);
     assert!(!log.contains("panicked"), "{log}");
     match () {
         () if restored => Outcome::ReportedAndRestored,

@@ -34,23 +34,23 @@ fn a_disconnected_node_serves_its_task_states_and_logs() {
     }
     for host in [follower, 3] {
         let address = cluster.lab.address(host);
-        let own = |id: &str| {
+        let local_task = |id: &str| {
             let tasks = cluster.try_get(host, &format!("/v2/apps/{id}/tasks"))?;
             tasks["tasks"].as_array()?.iter().find(|task| task["host"] == address).cloned()
         };
-        let stays = cluster.wait_for("the node reports its task", || own("stays"));
-        assert_eq!(stays["state"], "TASK_RUNNING");
+        let retained = cluster.wait_for("the node reports its task", || local_task("stays"));
+        assert_eq!(retained["state"], "TASK_RUNNING");
         cluster.wait_for("the other is stopped, and not healthy", || {
             let alive = |task: &serde_json::Value| {
                 let results = task["healthCheckResults"].as_array().cloned().unwrap_or_default();
                 results.iter().any(|result| result["alive"] == true)
             };
-            match own("stops") {
+            match local_task("stops") {
                 Some(task) => (task["state"] != "TASK_RUNNING" && !alive(&task)).then_some(()),
                 None => Some(()),
             }
         });
-        let id = stays["id"].as_str().expect("an id");
+        let id = retained["id"].as_str().expect("an id");
         let logs = cluster.lab.node(host).bramble(&["logs", "--stdout", id]);
         let errors = String::from_utf8_lossy(&logs.stderr);
         assert_eq!(

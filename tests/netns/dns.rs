@@ -10,8 +10,8 @@ fn resolve(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<St
     let server = cluster.lab.address(server);
     let mut client = cluster.lab.node(asker).inside("busybox");
     let output = client.args(["nslookup", "-type=a", name, server]).output().expect("busybox runs");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let addresses = said.split("Name:").skip(1).filter_map(|one| one.split("Address: ").nth(1));
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let addresses = stdout.split("Name:").skip(1).filter_map(|entry| entry.split("Address: ").nth(1));
     let mut addresses: Vec<String> =
         addresses.map(|address| address.lines().next().unwrap_or_default().trim().into()).collect();
     addresses.sort();
@@ -24,13 +24,13 @@ fn every_node_resolves_app_names() {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
-    let place = |cluster: &Cluster, name: &str| {
+    let pin_to = |cluster: &Cluster, name: &str| {
         let app = json!({"id": "/prod/db", "cmd": "exec sleep 79", "cpus": 0.05, "mem": 16,
             "constraints": [["hostname", "CLUSTER", name]]});
         let path = "/v2/apps/prod/db?force=true&partialUpdate=false";
         cluster.write(&[0], "PUT", path, &app.to_string());
     };
-    let known = |cluster: &Cluster, at: usize, hosts: &[usize]| {
+    let wait_resolves = |cluster: &Cluster, at: usize, hosts: &[usize]| {
         let want = vec![cluster.lab.address(at).to_string()];
         for server in hosts {
             cluster.wait_for(&format!("the name at host {server}"), || {
@@ -38,11 +38,11 @@ fn every_node_resolves_app_names() {
             });
         }
     };
-    place(&cluster, "agent1");
-    known(&cluster, 1, &[0, 1, 2]);
+    pin_to(&cluster, "agent1");
+    wait_resolves(&cluster, 1, &[0, 1, 2]);
     let since = Instant::now();
-    place(&cluster, "agent2");
-    known(&cluster, 2, &[0, 1, 2]);
+    pin_to(&cluster, "agent2");
+    wait_resolves(&cluster, 2, &[0, 1, 2]);
     println!(
         "all nodes resolved the new address {:.1} s after the change",
         since.elapsed().as_secs_f64()
@@ -52,7 +52,7 @@ fn every_node_resolves_app_names() {
     // Nodes keep resolving names without a master, even after a restart.
     cluster.lab.power_off(0);
     cluster.lab.kill(1);
-    known(&cluster, 2, &[1, 2]);
+    wait_resolves(&cluster, 2, &[1, 2]);
     cluster.lab.start([1]);
-    known(&cluster, 2, &[1, 2]);
+    wait_resolves(&cluster, 2, &[1, 2]);
 }

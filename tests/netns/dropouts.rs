@@ -36,8 +36,8 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     let cluster = Cluster::form(1, 2);
     spread(&cluster, MARK);
     let node = cluster.lab.node(0);
-    let refused = node.bramble(&["settings", "dropout-tolerance=soon"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("60s or 5m"), "{refused:?}");
+    let output = node.bramble(&["settings", "dropout-tolerance=soon"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("60s or 5m"), "{output:?}");
     assert!(node.succeeds(&["settings", "dropout-tolerance=5m"]).contains("300s"));
     survives_a_dropout(&cluster, 2, MARK);
     node.succeeds(&["settings", "dropout-tolerance=1s"]);

@@ -157,19 +157,19 @@ fn check_tasks(cluster: &Cluster) {
     node.running("shop/store", 1);
     let volumes = node.get("/v1/bramble/volumes");
     assert_eq!(volumes.as_array().map(Vec::len), Some(1), "{volumes}");
-    let said = eventually("a second line of the app with data", || {
+    let stdout = eventually("a second line of the app with data", || {
         let output = node.bramble(&["exec", "shop/store", "--", "cat", "data/said"]);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (said.lines().count() >= 2).then_some(said)
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        (stdout.lines().count() >= 2).then_some(stdout)
     });
-    assert!(said.lines().all(|line| line == PASSWORD), "{said}");
+    assert!(stdout.lines().all(|line| line == PASSWORD), "{stdout}");
 }
 
 fn write_release_fixture(to: &str) {
-    let program = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
+    let binary = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.everyone() {
-        cluster.lab.node_mut(host).set_program(&program);
+        cluster.lab.node_mut(host).set_program(&binary);
     }
     cluster.start_all();
     fill(&cluster);
@@ -182,8 +182,8 @@ fn write_release_fixture(to: &str) {
         let name = cluster.lab.node(host).name.clone();
         let data = cluster.lab.node(host).data_dir();
         std::fs::create_dir(all.path().join(&name)).expect("it is new");
-        let place = all.path().join(name);
-        let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(place).status();
+        let destination = all.path().join(name);
+        let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(destination).status();
         assert!(done.expect("cp runs").success());
     }
     tar(&["-cJf", to, "."], all.path());

@@ -38,13 +38,13 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
     let job = json!({"schedule": "R60//PT1S", "missed": "all", "concurrent": true, "retries": 0,
         "command": "true", "cpus": 0.01, "mem": 8, "disk": 1});
     cluster.write(&all, "PUT", "/v1/bramble/jobs/tick", &job.to_string());
-    let mut seen = ObservedRuns::default();
-    let mut ended = |cluster: &Cluster| {
+    let mut observed = ObservedRuns::default();
+    let mut finished_runs = |cluster: &Cluster| {
         let job = all.iter().find_map(|host| cluster.try_get(*host, "/v1/bramble/jobs/tick"))?;
-        seen.record(&job)
+        observed.record(&job)
     };
     for round in 1..=3 {
-        cluster.wait_for("more runs", || (ended(&cluster)? >= round * 5).then_some(()));
+        cluster.wait_for("more runs", || (finished_runs(&cluster)? >= round * 5).then_some(()));
         let leader = cluster.leader();
         cluster.lab.kill(leader);
         let others = (0..cluster.masters).filter(|host| *host != leader).collect::<Vec<_>>();
@@ -54,13 +54,13 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
         cluster.lab.node_mut(leader).set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
         cluster.lab.start([leader]);
         cluster.wait_healthy();
-        ended(&cluster);
+        finished_runs(&cluster);
     }
     // Runs assigned to a node that was unreachable must finish too.
-    cluster.wait_for("all runs", || (ended(&cluster)? >= 60).then_some(()));
+    cluster.wait_for("all runs", || (finished_runs(&cluster)? >= 60).then_some(()));
     let job = cluster.try_get(0, "/v1/bramble/jobs/tick").expect("the job");
     assert_eq!((&job["successes"], &job["skipped"]), (&json!(60), &json!(0)), "{job}");
-    let twice: Vec<_> = seen.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
+    let twice: Vec<_> = observed.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
     assert!(twice.is_empty(), "started more than once: {twice:?}");
 }
 
@@ -73,27 +73,27 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
     let job = json!({"command": "exec sleep 77091", "retries": 0, "mem": 8, "disk": 1,
         "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/long", &job.to_string());
-    let runs = |cluster: &Cluster, wanted: Value| {
-        cluster.wait_for(&format!("the runs {wanted}"), || {
+    let runs = |cluster: &Cluster, expected: Value| {
+        cluster.wait_for(&format!("the runs {expected}"), || {
             let job = cluster.try_get(0, "/v1/bramble/jobs/long")?;
             let states: Value =
                 job["runs"].as_array()?.iter().map(|run| run["state"].clone()).collect();
-            (states == wanted).then_some(())
+            (states == expected).then_some(())
         });
     };
     cluster.write(&[0], "POST", "/v1/bramble/jobs/long/runs", "");
     runs(&cluster, json!(["running"]));
     let mut second = cluster.lab.node(0).command(&["job", "run", "long", "--", "--wrong"]);
     let mut second = second.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut said =
+    let mut stderr_lines =
         BufReader::new(second.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert_eq!(said.next().as_deref(), Some("waiting for another run of this job"));
+    assert_eq!(stderr_lines.next().as_deref(), Some("waiting for another run of this job"));
     cluster.lab.kill(0);
     cluster.lab.power_off(1);
     cluster.lab.power_on(1);
     cluster.lab.start([0]);
-    let said: Vec<String> = said.collect();
-    assert!(said.iter().any(|line| line.contains("--wrong")), "{said:?}");
+    let stderr_lines: Vec<String> = stderr_lines.collect();
+    assert!(stderr_lines.iter().any(|line| line.contains("--wrong")), "{stderr_lines:?}");
     assert_eq!(second.wait().expect("it ends").code(), Some(1));
     runs(&cluster, json!(["failed", "unknown"]));
     assert!(cluster.sleepers("77091").is_empty());

@@ -18,8 +18,8 @@ const SLOW_FOR: Duration = Duration::from_secs(10);
 const ELECTIONS_MAX: u64 = 8;
 
 /// All masters except one.
-fn others(cluster: &Cluster, one: usize) -> Vec<usize> {
-    (0..cluster.masters).filter(|host| *host != one).collect()
+fn others(cluster: &Cluster, excluded: usize) -> Vec<usize> {
+    (0..cluster.masters).filter(|host| *host != excluded).collect()
 }
 
 #[test]
@@ -61,18 +61,18 @@ fn a_leader_without_a_quorum_reports_no_leader() {
     let rest = others(&cluster, leader);
     rest.iter().for_each(|other| cluster.lab.kill(*other));
     cluster.wait_for("no leader", || {
-        let answer =
+        let response =
             cluster.lab.node(leader).request("GET", "/v2/leader", None, REQUEST_TIMEOUT).ok()?;
-        (answer.status == 404).then_some(())
+        (response.status == 404).then_some(())
     });
     let masters =
         cluster.try_get(leader, "/v1/bramble/masters").expect("stale is better than none");
     assert!(masters.as_array().expect("a list").iter().all(|m| m["leader"] == false), "{masters}");
     let body = r#"{"env":{"NEVER":"1"}}"#;
-    let refused =
+    let rejected =
         cluster.lab.node(leader).request("PUT", "/v2/apps/nothing", Some(body), REQUEST_TIMEOUT);
-    let refused = refused.expect("an answer, and soon");
-    assert!(refused.status == 503 && !refused.body.is_empty(), "{refused:?}");
+    let rejected = rejected.expect("an answer, and soon");
+    assert!(rejected.status == 503 && !rejected.body.is_empty(), "{rejected:?}");
     cluster.lab.start(rest);
     cluster.wait_healthy();
     cluster.write(&[leader], "POST", "/v2/apps", &sleep_app("after", "77061", 1));
@@ -95,13 +95,13 @@ fn a_leader_that_is_cut_off_steps_down() {
     // The old leader must refuse writes, because they would be lost.
     cluster.wait_for("a refusal of the old leader", || {
         let body = r#"{"env":{"NEVER":"1"}}"#;
-        let answer = cluster.lab.node(leader).request(
+        let response = cluster.lab.node(leader).request(
             "PUT",
             "/v2/apps/nothing",
             Some(body),
             REQUEST_TIMEOUT,
         );
-        answer.ok().filter(|answer| answer.status == 503 && !answer.body.is_empty())
+        response.ok().filter(|response| response.status == 503 && !response.body.is_empty())
     });
     assert_ne!(cluster.leader_seen_by(leader), Some(leader));
     cluster.lab.reconnect(leader);

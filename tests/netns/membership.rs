@@ -16,10 +16,10 @@ impl Cluster {
     /// Runs a command that must succeed, and returns its output.
     fn run_ok(&self, host: usize, arguments: &[&str]) -> String {
         let output = self.lab.node(host).bramble(arguments);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {said}{errors}");
-        said
+        assert!(output.status.success(), "{arguments:?}: {stdout}{errors}");
+        stdout
     }
 
     /// The output of `bramble status` on a node.
@@ -60,12 +60,12 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     let before = cluster.token();
 
     // Any node accepts the command, another agent as well.
-    let said = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
-    assert!(said.contains("agent1") && said.contains("token"), "{said}");
+    let stdout = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
+    assert!(stdout.contains("agent1") && stdout.contains("token"), "{stdout}");
     cluster.wait_for("four tasks, none on the removed node", || {
         let found = cluster.sleepers("77101");
-        let elsewhere: usize = found.values().map(Vec::len).sum();
-        (elsewhere == 4 && !found.contains_key(&removed)).then_some(())
+        let migrated: usize = found.values().map(Vec::len).sum();
+        (migrated == 4 && !found.contains_key(&removed)).then_some(())
     });
     cluster.wait_for("status reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
@@ -111,8 +111,8 @@ fn removing_a_master_rotates_the_keys() {
     let leader = cluster.leader();
     let rest: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
     let name = cluster.lab.node(leader).name.clone();
-    let said = cluster.run_ok(awake, &["rm-node", &name, "--yes"]);
-    assert!(said.contains("CA"), "{said}");
+    let stdout = cluster.run_ok(awake, &["rm-node", &name, "--yes"]);
+    assert!(stdout.contains("CA"), "{stdout}");
     cluster.leader_among(&rest);
     // The token contains a hash of the CA.
     let token = cluster.wait_for("another CA", || {
@@ -133,16 +133,16 @@ fn removing_a_master_rotates_the_keys() {
         "secrets":{"door":{"source":"door"}}}"#;
     cluster.write(&rest, "POST", "/v2/apps", app);
     cluster.wait_for_sleepers("77102", 1);
-    let refused = cluster.lab.node(leader).request(
+    let response = cluster.lab.node(leader).request(
         "PUT",
         "/v2/apps/opens",
         Some(r#"{"mem":20}"#),
         REQUEST_TIMEOUT,
     );
-    let refused = refused.expect("an answer");
-    let told =
-        refused.status == 503 && refused.body.contains("no changes were made: this node was");
-    assert!(told, "a removed master took a change, or lost it: {refused:?}");
+    let response = response.expect("an answer");
+    let reports_removal =
+        response.status == 503 && response.body.contains("no changes were made: this node was");
+    assert!(reports_removal, "a removed master took a change, or lost it: {response:?}");
 
     // After a restart, every master rejects the node again, and it logs that once.
     cluster.lab.kill(leader);
@@ -150,16 +150,16 @@ fn removing_a_master_rotates_the_keys() {
     cluster.wait_for("status still reports the removal", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
-    let words = "the cluster rejected this node, stopping its tasks";
+    let message = "the cluster rejected this node, stopping its tasks";
     cluster.wait_for("a second rejection in the log", || {
-        (cluster.lab.node(leader).log().matches(words).count() == 2).then_some(())
+        (cluster.lab.node(leader).log().matches(message).count() == 2).then_some(())
     });
     throughout(
         OBSERVATION_PERIOD,
         "the rejection is logged once per start, and rarely by other masters",
         || {
             let log = cluster.lab.node(leader).log();
-            let named = |host: &usize| {
+            let log_count = |host: &usize| {
                 cluster
                     .lab
                     .node(*host)
@@ -167,9 +167,9 @@ fn removing_a_master_rotates_the_keys() {
                     .matches("rejected connection from a removed node")
                     .count()
             };
-            log.matches(words).count() == 2
+            log.matches(message).count() == 2
                 && !log.contains("no session with the leader, retrying error=this node was removed")
-                && rest.iter().all(|host| named(host) <= 2)
+                && rest.iter().all(|host| log_count(host) <= 2)
         },
     );
 
@@ -208,9 +208,9 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
     let running = cluster.wait_for_sleepers("77104", 1);
     assert!(running.contains_key(&1), "{running:?}");
     // The last master cannot be removed.
-    let refused = cluster.lab.node(1).bramble(&["rm-node", "master2", "--yes"]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("last master"), "{said}");
+    let output = cluster.lab.node(1).bramble(&["rm-node", "master2", "--yes"]);
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && stderr.contains("last master"), "{stderr}");
 }
 
 #[test]

@@ -38,10 +38,10 @@ fn no_task_runs_twice_after_a_partitioned_agent_returns() {
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("once", "77012", 8));
     let before = cluster.wait_for_sleepers("77012", 8);
     let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has some");
-    let held = before[&victim].len();
+    let victim_tasks = before[&victim].len();
     cluster.lab.cut(victim);
     // The tasks are replaced elsewhere, but the originals keep running on the unreachable agent.
-    let both = cluster.wait_for_sleepers("77012", 8 + held);
+    let both = cluster.wait_for_sleepers("77012", 8 + victim_tasks);
     assert_eq!(both[&victim], before[&victim]);
     cluster.lab.reconnect(victim);
     cluster.wait_healthy();
@@ -70,8 +70,8 @@ fn tasks_survive_the_loss_and_return_of_all_masters() {
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("it lives");
     let meanwhile = cluster.wait_for("the crashed task restarts", || {
         let now = cluster.sleepers("77013");
-        let there = now.get(&agent)?;
-        (there.len() == before[&agent].len() && !there.contains(&crashed)).then_some(now)
+        let agent_tasks = now.get(&agent)?;
+        (agent_tasks.len() == before[&agent].len() && !agent_tasks.contains(&crashed)).then_some(now)
     });
     cluster.lab.start(0..3);
     cluster.wait_healthy();

@@ -55,13 +55,13 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
     assert!(status.contains("\nnode     agent1 ("), "{status}");
     // A constraint can use a node's name or its address.
     for name in ["agent1", cluster.lab.address(1)] {
-        let there = json!({"id": "there", "cmd": "sleep 77", "cpus": 0.05, "mem": 16,
+        let remote_app = json!({"id": "there", "cmd": "sleep 77", "cpus": 0.05, "mem": 16,
             "constraints": [["hostname", "CLUSTER", name]]});
         cluster.write(
             &[0],
             "PUT",
             "/v2/apps/there?force=true&partialUpdate=false",
-            &there.to_string(),
+            &remote_app.to_string(),
         );
         let tasks = running(&cluster, "there", 1);
         assert_eq!(tasks[0]["host"], cluster.lab.address(1), "{name}");
@@ -72,7 +72,7 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
                 .node(0)
                 .request("GET", "/v2/apps/there", None, crate::cluster::REQUEST_TIMEOUT)
                 .ok()
-                .filter(|answer| answer.status == 404)
+                .filter(|response| response.status == 404)
         });
     }
 }
@@ -115,12 +115,12 @@ fn container_addresses_do_not_collide_across_nodes() {
         let task = running(&cluster, app, 1).remove(0);
         task["ipAddresses"][0]["ipAddress"].as_str().expect("an address").to_string()
     };
-    let (one, two) = (inside("one"), inside("two"));
-    assert_ne!(one, two);
-    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 0, &one).ok()), "one");
+    let (first, two) = (inside("one"), inside("two"));
+    assert_ne!(first, two);
+    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 0, &first).ok()), "one");
     assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 1, &two).ok()), "two");
-    let refused = fetch(&cluster, 0, &two);
-    assert!(refused.is_err(), "{refused:?}");
+    let result = fetch(&cluster, 0, &two);
+    assert!(result.is_err(), "{result:?}");
 }
 
 /// A node that was off while an image tag was reloaded runs the new image.
@@ -130,9 +130,9 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
-    let load = |cluster: &Cluster, says: &str| {
+    let load = |cluster: &Cluster, content: &str| {
         let image = BusyboxImage::new("bramble-test/says:latest", &["sleep", "1"])
-            .file("says", says.as_bytes());
+            .file("says", content.as_bytes());
         cluster.lab.node(0).load(&image);
     };
     load(&cluster, "first");
@@ -149,12 +149,12 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
     cluster.write(&[0], "POST", "/v2/apps/says/restart?force=true", "");
     cluster.wait_for("every node runs the second image", || {
         let tasks = cluster.try_get(0, "/v2/apps/says/tasks")?["tasks"].as_array()?.clone();
-        let said = |task: &Value| {
+        let task_output = |task: &Value| {
             let id = task["id"].as_str().unwrap_or_default();
             let output = cluster.lab.node(0).bramble(&["logs", "--stdout", id]);
             String::from_utf8_lossy(&output.stdout).trim().to_string()
         };
-        (tasks.len() == 3 && tasks.iter().all(|task| said(task) == "second")).then_some(())
+        (tasks.len() == 3 && tasks.iter().all(|task| task_output(task) == "second")).then_some(())
     });
 }
 
@@ -171,9 +171,9 @@ fn streams_and_image_loads_survive_a_joining_master() {
         "cmd": "i=0; while true; do i=$((i+1)); echo tick $i; sleep 0.1; done"});
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     running(&cluster, "ticks", 1);
-    let said = tempfile::tempfile().expect("a file");
+    let stdout_file = tempfile::tempfile().expect("a file");
     let mut follow = cluster.lab.node(0).command(&["logs", "--stdout", "-f", "ticks"]);
-    let mut follow = follow.stdout(said.try_clone().expect("the same")).spawn().expect("starts");
+    let mut follow = follow.stdout(stdout_file.try_clone().expect("the same")).spawn().expect("starts");
     for host in [1, 2] {
         cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
     }
@@ -182,9 +182,9 @@ fn streams_and_image_loads_survive_a_joining_master() {
     cluster.wait_healthy();
     let lines = || {
         use std::os::unix::fs::FileExt;
-        let length = said.metadata().expect("is there").len();
+        let length = stdout_file.metadata().expect("is there").len();
         let mut text = vec![0; usize::try_from(length).expect("fits")];
-        said.read_exact_at(&mut text, 0).expect("reads");
+        stdout_file.read_exact_at(&mut text, 0).expect("reads");
         String::from_utf8(text).expect("text").lines().map(str::to_string).collect::<Vec<_>>()
     };
     let before = lines().len();

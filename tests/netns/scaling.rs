@@ -36,8 +36,8 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     assert!(reason.contains("requests/s (target 10 per instance)"), "{reason}");
     assert_eq!(clients.stop("grown"), 0);
     // A single gateway gets about 20 requests per second.
-    let one = cluster.lab.address(0).to_string();
-    let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&one));
+    let address = cluster.lab.address(0).to_string();
+    let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&address));
     within(Duration::from_secs(120), "fewer instances", || {
         let app = cluster.try_get(0, "/v2/apps/web")?;
         (app["app"]["instances"].as_u64()? < 4).then_some(())
@@ -113,13 +113,13 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     let mut load = cluster.lab.node(2).inside("python3");
     let address = cluster.lab.address(1).to_string();
     let load = load.args(["-c", LOAD, &address, "500", "20"]).stdout(Stdio::piped()).spawn();
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     cluster.wait_for("enough instances", || (instances()? >= 5).then_some(()));
-    println!("500 requests/s: enough instances after {:?}", began.elapsed());
+    println!("500 requests/s: enough instances after {:?}", started.elapsed());
     let output = load.expect("python runs").wait_with_output().expect("it ends");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    println!("{said}");
-    assert!(said.starts_with("0 failed"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    println!("{stdout}");
+    assert!(stdout.starts_with("0 failed"), "{stdout}");
     // Requests that arrive while the last instance is stopping start a new one.
     let mut labels = cluster.try_get(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
     labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
@@ -128,8 +128,8 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
         sleeps();
         let load =
             cluster.lab.node(2).inside("python3").args(["-c", LOAD, &address, "20", "1"]).output();
-        let said = String::from_utf8_lossy(&load.expect("python runs").stdout).into_owned();
-        assert!(said.starts_with("0 failed"), "{said}");
+        let stdout = String::from_utf8_lossy(&load.expect("python runs").stdout).into_owned();
+        assert!(stdout.starts_with("0 failed"), "{stdout}");
     }
 }
 
@@ -153,9 +153,9 @@ fn warming(id: &str, port: u16, labels: &Value) -> Value {
         "labels": labels, "portDefinitions": [{"port": port}]})
 }
 
-fn wait_for_instances(cluster: &Cluster, id: &str, wanted: u32) {
-    cluster.wait_for(&format!("{wanted} instances of {id}"), || {
-        (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == wanted).then_some(())
+fn wait_for_instances(cluster: &Cluster, id: &str, desired: u32) {
+    cluster.wait_for(&format!("{desired} instances of {id}"), || {
+        (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == desired).then_some(())
     });
 }
 
@@ -197,7 +197,7 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     let put = |path: &str, body: &Value| cluster.write(&[0], "PUT", path, &body.to_string());
     let why =
         || cluster.try_get(0, "/v1/bramble/why/shop/web").expect("an answer")["scaled"].to_string();
-    let own = "/v2/apps/shop/web?partialUpdate=false";
+    let app_path = "/v2/apps/shop/web?partialUpdate=false";
     for (path, stop) in [
         ("/v2/apps/shop/web", json!({"instances": 0})),
         ("/v2/apps", json!([{"id": "/shop/web", "instances": 0}])),
@@ -206,12 +206,12 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
         // Deploy a new version, because changing only the count would pause autoscaling for
         // minutes.
         app["env"] = json!({"WAY": path});
-        put(&format!("{own}&force=true"), &app);
+        put(&format!("{app_path}&force=true"), &app);
         wait_for_instances(&cluster, "shop/web", 0);
         // This is the request that `bramble deploy` and the web UI send.
         let mut again = app.clone();
         again["instances"] = 0.into();
-        put(own, &again);
+        put(app_path, &again);
         assert!(why().contains("the next request starts it"), "{}", why());
         put(path, &stop);
         assert!(why().contains("stopped. Start it with"), "{path}: {}", why());

@@ -39,8 +39,8 @@ Tcp(("", port), Answer).serve_forever()
 
 /// Returns the server's reply to a client on a host, or an empty string if the connection fails.
 fn said(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
-    let mut program = cluster.lab.node(client).inside("python3");
-    let output = program.args(["-c", CLIENT]).args(arguments).output().expect("python runs");
+    let mut command = cluster.lab.node(client).inside("python3");
+    let output = command.args(["-c", CLIENT]).args(arguments).output().expect("python runs");
     String::from_utf8_lossy(&output.stdout).trim().to_string()
 }
 
@@ -68,11 +68,11 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     for kind in ["tcp", "udp"] {
         // From another host, from the node itself, and over IPv6.
         for at in [address(0), address(1), address(2), "127.0.0.1".into(), "::1".into()] {
-            let mut seen = BTreeSet::new();
+            let mut servers = BTreeSet::new();
             cluster.wait_for(&format!("both tasks at {at}, {kind}"), || {
                 let said = said(&cluster, 0, &[&at, "80", kind]);
-                seen.extend(Some(server(&said)).filter(|server| !server.is_empty()));
-                (seen == agents).then_some(())
+                servers.extend(Some(server(&said)).filter(|server| !server.is_empty()));
+                (servers == agents).then_some(())
             });
         }
     }
@@ -87,24 +87,24 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     let add = ["addr", "add", &format!("{stranger}/24"), "dev", "eth0"];
     let added = cluster.lab.node(0).inside("ip").args(add).status().expect("ip runs");
     assert!(added.success(), "{add:?}");
-    let own = address(0);
+    let local_address = address(0);
     cluster.wait_for("the port of the database", || {
-        let said = said(&cluster, 0, &[&address(1), "5432", "tcp", &own]);
-        said.contains(&format!("PROXY TCP4 {own} {} ", address(1))).then_some(())
+        let said = said(&cluster, 0, &[&address(1), "5432", "tcp", &local_address]);
+        said.contains(&format!("PROXY TCP4 {local_address} {} ", address(1))).then_some(())
     });
     assert_eq!(said(&cluster, 0, &[&address(1), "5432", "tcp", &stranger]), "");
     assert_ne!(said(&cluster, 0, &[&address(1), "80", "tcp", &stranger]), "");
 
     // A host process that binds the port takes precedence on its node only.
     let server = SERVER.replace('\'', "\"");
-    let mut program = cluster.lab.node(1).inside("python3");
-    let mut program = program.args(["-c", &server, "mine", "80"]).spawn().expect("python runs");
+    let mut process = cluster.lab.node(1).inside("python3");
+    let mut process = process.args(["-c", &server, "mine", "80"]).spawn().expect("python runs");
     cluster.wait_for("the program's own answer", || {
         said(&cluster, 0, &[&address(1), "80", "tcp"]).starts_with("mine").then_some(())
     });
     assert!(!said(&cluster, 0, &[&address(2), "80", "tcp"]).starts_with("mine"));
-    program.kill().expect("it ran");
-    program.wait().expect("it ended");
+    process.kill().expect("it ran");
+    process.wait().expect("it ended");
     cluster.wait_for("the app again", || {
         let said = said(&cluster, 0, &[&address(1), "80", "tcp"]);
         (!said.is_empty() && !said.starts_with("mine")).then_some(())
@@ -124,12 +124,12 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     let cluster = Cluster::form(1, 2);
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 80, json!({})).to_string());
     let at = cluster.lab.address(0).to_string();
-    let answers = |kind: &str| !said(&cluster, 1, &[&at, "80", kind]).is_empty();
-    cluster.wait_for("the app", || (answers("tcp") && answers("udp")).then_some(()));
+    let responds = |kind: &str| !said(&cluster, 1, &[&at, "80", kind]).is_empty();
+    cluster.wait_for("the app", || (responds("tcp") && responds("udp")).then_some(()));
     // Firewall rulesets typically start with this command.
     let flushed = cluster.lab.node(0).inside("nft").args(["flush", "ruleset"]).status();
     assert!(flushed.expect("nft runs").success());
-    cluster.wait_for("the app again", || (answers("tcp") && answers("udp")).then_some(()));
+    cluster.wait_for("the app again", || (responds("tcp") && responds("udp")).then_some(()));
 }
 
 #[test]
@@ -145,9 +145,9 @@ fn a_port_that_the_firewall_opens_is_served() {
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
     let at = cluster.lab.address(0).to_string();
-    let answers = |port: &str, kind: &str| !said(&cluster, 1, &[&at, port, kind]).is_empty();
+    let responds = |port: &str, kind: &str| !said(&cluster, 1, &[&at, port, kind]).is_empty();
     cluster.wait_for("both apps", || {
-        (answers("10080", "tcp") && answers("10081", "tcp")).then_some(())
+        (responds("10080", "tcp") && responds("10081", "tcp")).then_some(())
     });
     let rules = "table inet filter { chain input { type filter hook input priority 0; policy drop; \
         iif lo accept; ct state established,related accept; meta l4proto icmp accept; \
@@ -156,9 +156,9 @@ fn a_port_that_the_firewall_opens_is_served() {
     nft.arg(rules);
     succeed(nft);
     cluster.wait_for("the open port", || {
-        (answers("10080", "tcp") && answers("10080", "udp")).then_some(())
+        (responds("10080", "tcp") && responds("10080", "udp")).then_some(())
     });
-    assert!(!answers("10081", "tcp"), "a service port bypasses the firewall");
+    assert!(!responds("10081", "tcp"), "a service port bypasses the firewall");
 }
 
 #[test]
@@ -224,16 +224,16 @@ fn a_blocked_node_is_skipped(blocked: &str) {
             .contains("master1 cannot reach the tasks on agent2")
             .then_some(())
     });
-    let answer = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
+    let fetch_response = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
     // The task may be running before its server listens.
     cluster
-        .wait_for("agent1 serves", || answer().starts_with(cluster.lab.address(1)).then_some(()));
+        .wait_for("agent1 serves", || fetch_response().starts_with(cluster.lab.address(1)).then_some(()));
     for _ in 0..20 {
-        let response = answer();
+        let response = fetch_response();
         assert!(response.starts_with(cluster.lab.address(1)), "{response:?}");
     }
     nft("delete table inet closed");
     cluster.wait_for("the task is used", || {
-        answer().starts_with(cluster.lab.address(2)).then_some(())
+        fetch_response().starts_with(cluster.lab.address(2)).then_some(())
     });
 }

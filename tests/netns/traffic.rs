@@ -109,9 +109,9 @@ impl Clients {
     /// Prints the failed requests and returns their number.
     pub fn stop(self, while_what: &str) -> usize {
         let output = self.0.wait_with_output().expect("it ends");
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        println!("{while_what}: {said}");
-        let failed = said.split(" failed").next().and_then(|said| said.rsplit(' ').next());
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        println!("{while_what}: {stdout}");
+        let failed = stdout.split(" failed").next().and_then(|stdout| stdout.rsplit(' ').next());
         failed.and_then(|failed| failed.parse().ok()).expect("a number")
     }
 }
@@ -130,8 +130,8 @@ fn no_request_is_lost_while_everything_changes() {
         cluster.wait_for("the deployment's end", || {
             let app = all.iter().find_map(|host| cluster.try_get(*host, "/v2/apps/web"))?;
             let app = &app["app"];
-            let whole = app["tasksHealthy"] == instances && app["tasksRunning"] == instances;
-            (whole && app["deployments"].as_array()?.is_empty()).then_some(())
+            let all_healthy = app["tasksHealthy"] == instances && app["tasksRunning"] == instances;
+            (all_healthy && app["deployments"].as_array()?.is_empty()).then_some(())
         });
     };
     deploy(&cluster, 4, "1");
@@ -140,9 +140,9 @@ fn no_request_is_lost_while_everything_changes() {
         cluster.wait_for("an answer", || {
             let mut curl = cluster.lab.node(0).inside("python3");
             let url = format!("http://{}:9000", cluster.lab.address(*host));
-            let ask = "import sys, urllib.request as r; r.urlopen(sys.argv[1], timeout=3)";
-            let asked = curl.args(["-c", ask, &url]).stderr(Stdio::null()).status();
-            asked.expect("python runs").success().then_some(())
+            let script = "import sys, urllib.request as r; r.urlopen(sys.argv[1], timeout=3)";
+            let status = curl.args(["-c", script, &url]).stderr(Stdio::null()).status();
+            status.expect("python runs").success().then_some(())
         });
     }
     let mut failed = 0;
@@ -196,20 +196,20 @@ fn a_gateway_skips_a_node_that_only_it_cannot_reach() {
         return;
     }
     let cluster = Cluster::form(1, 3);
-    let place = json!([["hostname", "LIKE", "agent[12]"], ["hostname", "UNIQUE"]]);
+    let constraints = json!([["hostname", "LIKE", "agent[12]"], ["hostname", "UNIQUE"]]);
     let mut app = app(2, "1");
-    app["constraints"] = place;
+    app["constraints"] = constraints;
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     cluster.wait_for("two healthy tasks", || {
         (cluster.try_get(0, "/v2/apps/web")?["app"]["tasksHealthy"] == 2).then_some(())
     });
     // The master still reaches both nodes, so the cluster considers them healthy.
     cluster.lab.split(&[&[3], &[1]]);
-    let own = cluster.lab.address(3).to_string();
+    let gateway = cluster.lab.address(3).to_string();
     let mut rounds = 0;
     cluster.wait_for("requests that all succeed", || {
         rounds += 1;
-        let clients = Clients::of(&cluster, 3, "1", std::slice::from_ref(&own));
+        let clients = Clients::of(&cluster, 3, "1", std::slice::from_ref(&gateway));
         // Each attempt sends requests for two seconds.
         std::thread::sleep(Duration::from_secs(2));
         (clients.stop("two nodes partitioned") == 0).then_some(())

@@ -18,15 +18,15 @@ fn the_web_ui_survives_master_failures() {
     let mut cluster = Cluster::of(hosts, 3);
     // The laptop has a browser, and no node.
     cluster.start_some(3);
-    for (name, grade) in [("ann", "admin"), ("joe", "view")] {
+    for (name, role) in [("ann", "admin"), ("joe", "view")] {
         let password = format!("{name}-password");
         let node = cluster.lab.node(0);
-        let added = node.bramble_with_input(&["user", "add", name, grade], password.as_bytes());
+        let added = node.bramble_with_input(&["user", "add", name, role], password.as_bytes());
         assert!(added.status.success(), "{added:?}");
     }
     let first = cluster.leader_among(&[0, 1, 2]);
-    let seen = (first + 1) % 3;
-    let url = format!("http://{}:8080", cluster.lab.address(seen));
+    let ui_host = (first + 1) % 3;
+    let url = format!("http://{}:8080", cluster.lab.address(ui_host));
     let mut command = client.command(cluster.lab.node(3), "cluster.py");
     command.arg(url).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut browser = command.spawn().expect("python runs");
@@ -37,13 +37,13 @@ fn the_web_ui_survives_master_failures() {
         println!("the browser asks: {line}");
         match line.as_str() {
             "kill the leader" => killed = vec![cluster.leader_among(&everyone)],
-            "kill all others" => killed = everyone.into_iter().filter(|one| *one != seen).collect(),
+            "kill all others" => killed = everyone.into_iter().filter(|host| *host != ui_host).collect(),
             _ => {
                 cluster.lab.start(killed.drain(..));
                 cluster.leader_among(&everyone);
             }
         }
-        killed.iter().for_each(|one| cluster.lab.kill(*one));
+        killed.iter().for_each(|host| cluster.lab.kill(*host));
         // The script may have exited.
         let _ = writeln!(input, "done");
     }

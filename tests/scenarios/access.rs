@@ -15,16 +15,16 @@ fn tasks_and_other_local_users_are_rejected() {
     let line = format!("curl -s -w ' %{{http_code}}\\n' {APPS_URL}; exec sleep 1000");
     let app = json!({"id": "asks", "cmd": line, "cpus": 0.1, "mem": 16});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    let said = eventually("the answer to the task", || {
+    let response = eventually("the answer to the task", || {
         let log = node.bramble(&["logs", "--stdout", "asks"]);
         Some(String::from_utf8_lossy(&log.stdout).into_owned()).filter(|log| log.ends_with('\n'))
     });
-    assert!(said.contains("a task may not use this API") && said.ends_with(" 401\n"), "{said}");
+    assert!(response.contains("a task may not use this API") && response.ends_with(" 401\n"), "{response}");
 
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", APPS_URL];
-    let refused = node.inside("setpriv").args(other).output().expect("setpriv runs");
-    let said = String::from_utf8_lossy(&refused.stdout);
-    assert!(said.contains("local user 65534") && said.contains("--open-api"), "{said}");
+    let rejected = node.inside("setpriv").args(other).output().expect("setpriv runs");
+    let response = String::from_utf8_lossy(&rejected.stdout);
+    assert!(response.contains("local user 65534") && response.contains("--open-api"), "{response}");
 }
 
 #[test]

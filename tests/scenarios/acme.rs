@@ -44,7 +44,7 @@ fn servers(node: &Node, directory: &Path) -> [Server; 2] {
 fn certificate(node: &Node, host: &str) -> Option<Value> {
     let all = node.get("/v1/bramble/certificates");
     let mut all = all["certificates"].as_array()?.clone().into_iter();
-    all.find(|one| one["host"] == host)
+    all.find(|entry| entry["host"] == host)
 }
 
 #[test]
@@ -57,8 +57,8 @@ fn hosts_get_certificates_from_an_acme_server() {
     let mut node = Node::builder().arg("--acme=https://localhost:14000/dir").prepare();
     let directory = node.root().to_path_buf();
     self_signed_certificate(&node, &directory);
-    let authority = directory.join("server.pem").display().to_string();
-    node.set_env("BRAMBLE_ACME_AUTHORITY", &authority);
+    let ca_path = directory.join("server.pem").display().to_string();
+    node.set_env("BRAMBLE_ACME_AUTHORITY", &ca_path);
     let _servers = servers(&node, &directory);
     node.up();
 
@@ -77,7 +77,7 @@ fn hosts_get_certificates_from_an_acme_server() {
     app("/away", "away.example.com");
 
     let first = eventually("a certificate", || {
-        certificate(&node, "shop.example.com").filter(|one| one["origin"] == "acme")
+        certificate(&node, "shop.example.com").filter(|entry| entry["origin"] == "acme")
     });
     let mut curl = node.inside("curl");
     curl.args(["-sSfk", "https://localhost:15000/roots/0"]);
@@ -86,15 +86,15 @@ fn hosts_get_certificates_from_an_acme_server() {
         let mut curl = node.inside("curl");
         curl.args(["-sSf", "--resolve", "shop.example.com:443:127.0.0.1", "--cacert"]);
         curl.arg(directory.join("root.pem")).arg("https://shop.example.com/");
-        curl.output().is_ok_and(|answer| answer.status.success()).then_some(())
+        curl.output().is_ok_and(|output| output.status.success()).then_some(())
     });
-    let away = eventually("a problem", || {
-        certificate(&node, "away.example.com").filter(|one| one["problem"].is_string())
+    let unreachable = eventually("a problem", || {
+        certificate(&node, "away.example.com").filter(|entry| entry["problem"].is_string())
     });
-    assert_eq!(away["origin"], "cluster");
-    let said = String::from_utf8(node.bramble(&["certificates"]).stdout).expect("text");
-    let line = said.lines().find(|line| line.starts_with("away.example.com")).expect("a line");
-    assert!(line.contains("192.0.2.1"), "{said}");
+    assert_eq!(unreachable["origin"], "cluster");
+    let stdout = String::from_utf8(node.bramble(&["certificates"]).stdout).expect("text");
+    let line = stdout.lines().find(|line| line.starts_with("away.example.com")).expect("a line");
+    assert!(line.contains("192.0.2.1"), "{stdout}");
 
     // The certificate is renewed before it expires.
     eventually("a new certificate", || {

@@ -17,8 +17,8 @@ fn host(node: &Node, app: &str) -> Value {
 fn until_on(node: &Node, app: &str, name: &str) {
     eventually(&format!("{app} on {name}\n{}", node.log()), || {
         let tasks = node.tasks(app);
-        let there = tasks.iter().all(|t| t["host"] == name && t["state"] == "TASK_RUNNING");
-        (tasks.len() == 1 && there).then_some(())
+        let on_node = tasks.iter().all(|t| t["host"] == name && t["state"] == "TASK_RUNNING");
+        (tasks.len() == 1 && on_node).then_some(())
     });
 }
 
@@ -37,11 +37,11 @@ fn attributes_set_while_running_place_and_move_tasks() {
     let second = node.joined_by(&node, "second", "127.0.0.1:7443", &["--quic", "127.0.0.1:0"]);
     node.api("POST", "/v2/apps", Some(RACKED)).expect(201);
     eventually("a reason", || {
-        let said = good(&node, &["why", "racked"]);
-        said.contains("constraint [rack IS r1] is not satisfied").then_some(())
+        let stdout = good(&node, &["why", "racked"]);
+        stdout.contains("constraint [rack IS r1] is not satisfied").then_some(())
     });
-    let said = good(&node, &["agents", "set", &second.name, "rack=r1"]);
-    assert!(said.contains("rack=r1"), "{said}");
+    let stdout = good(&node, &["agents", "set", &second.name, "rack=r1"]);
+    assert!(stdout.contains("rack=r1"), "{stdout}");
     assert_eq!(host(&node, "racked"), "second");
     let first = node.tasks("racked")[0]["id"].clone();
 

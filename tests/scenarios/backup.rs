@@ -33,8 +33,8 @@ fn restore(node: &Node, file: &Path, passphrase: &Path, yes: bool) -> Output {
 }
 
 fn refused(output: &Output, reason: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains(reason), "{reason:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains(reason), "{reason:?}: {stderr}");
 }
 
 fn good(output: &Output) -> String {
@@ -58,13 +58,13 @@ fn a_cluster_is_restored_from_a_backup() {
     let mut node = Node::start();
     let second = node.joined_by(&node, "second", "127.0.0.1:7443", &[]);
     put(&node, "password", PASSWORD.as_bytes());
-    let tell = "printf %s \"$PW\" | sha256sum; exec sleep 100000";
+    let cmd = "printf %s \"$PW\" | sha256sum; exec sleep 100000";
     let digest = sha256(PASSWORD.as_bytes());
     for (id, host) in [("here", node.name.as_str()), ("there", "second")] {
-        node.api("POST", "/v2/apps", Some(&app(id, host, tell))).expect(201);
+        node.api("POST", "/v2/apps", Some(&app(id, host, cmd))).expect(201);
     }
-    let (here, there) = (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
-    wrote(&node, &there[0], &digest);
+    let (local_tasks, remote_tasks) = (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
+    wrote(&node, &remote_tasks[0], &digest);
     let token = good(&node.bramble(&["token"]));
 
     let file = node.root().join("cluster.backup");
@@ -81,11 +81,11 @@ fn a_cluster_is_restored_from_a_backup() {
     refused(&node.bramble(&url), "only served on the local socket");
     assert!(!file.exists());
     let with = right.display().to_string();
-    let said = good(&node.bramble(&["backup", &path, "--passphrase-file", &with]));
-    assert!(said.contains(": cluster "), "{said}");
+    let stdout = good(&node.bramble(&["backup", &path, "--passphrase-file", &with]));
+    assert!(stdout.contains(": cluster "), "{stdout}");
     assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
-    let plain = node.root().join("plain.backup");
-    let output = node.bramble(&["backup", &plain.display().to_string(), "--unencrypted"]);
+    let unencrypted = node.root().join("plain.backup");
+    let output = node.bramble(&["backup", &unencrypted.display().to_string(), "--unencrypted"]);
     good(&output);
     assert!(String::from_utf8_lossy(&output.stderr).contains("not encrypted"));
     node.api("POST", "/v2/apps", Some(&app("later", "second", "sleep 1000"))).expect(201);
@@ -97,26 +97,26 @@ fn a_cluster_is_restored_from_a_backup() {
     std::fs::rename(node.data_dir(), node.root().join("lost")).expect("moves");
     refused(&restore(&node, &file, &right, false), "rerun with --yes");
     refused(&restore(&node, &file, &wrong, true), "wrong passphrase");
-    let said = good(&restore(&node, &file, &right, true));
-    assert!(said.contains("agents that can reconnect automatically: second"), "{said}");
-    assert!(said.contains("if a master was removed (rm-node) after"), "{said}");
-    assert!(said.contains("`bramble reset-identity --yes`"), "{said}");
-    assert!(said.contains(&format!("(wipe them before they rejoin): {}", node.name)), "{said}");
+    let stdout = good(&restore(&node, &file, &right, true));
+    assert!(stdout.contains("agents that can reconnect automatically: second"), "{stdout}");
+    assert!(stdout.contains("if a master was removed (rm-node) after"), "{stdout}");
+    assert!(stdout.contains("`bramble reset-identity --yes`"), "{stdout}");
+    assert!(stdout.contains(&format!("(wipe them before they rejoin): {}", node.name)), "{stdout}");
     refused(&restore(&node, &file, &right, true), "it contains identity, master");
 
     node.up();
     assert_eq!(good(&node.bramble(&["token"])), token);
     node.until_connected("second", true);
     // The tasks on the agent were never touched; those of the lost machine start on this one.
-    assert_eq!(ids(&node.running("there", 1)), there);
+    assert_eq!(ids(&node.running("there", 1)), remote_tasks);
     let again = eventually(&format!("another task\n{}", node.log()), || {
         let tasks = node.tasks("here");
         let running = tasks.iter().any(|task| task["state"] == "TASK_RUNNING");
-        (tasks.len() == 1 && running && ids(&tasks) != here).then(|| ids(&tasks))
+        (tasks.len() == 1 && running && ids(&tasks) != local_tasks).then(|| ids(&tasks))
     });
     wrote(&node, &again[0], &digest);
     node.api("GET", "/v2/apps/later", None).expect(404);
-    node.api("POST", "/v2/apps", Some(&app("new", "second", tell))).expect(201);
+    node.api("POST", "/v2/apps", Some(&app("new", "second", cmd))).expect(201);
     wrote(&node, &ids(&node.running("new", 1))[0], &digest);
     drop(second);
 }
@@ -178,10 +178,10 @@ impl ExtraMaster {
                     ExtraMaster::command(node, &root, &self.name, self.number, Some(token));
                 self.process = again.spawn().expect("a master starts");
             }
-            let shown = get_json(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
-            let kept = get_json(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";
+            let has_token = get_json(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
+            let has_app = get_json(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";
             let secrets = get_json(node, port, "/v1/bramble/secrets")?["secrets"].as_array()?.len();
-            (shown && kept && secrets == 1).then_some(())
+            (has_token && has_app && secrets == 1).then_some(())
         });
     }
 
@@ -230,12 +230,12 @@ fn the_last_of_three_masters_recovers_the_cluster() {
     let mut second = ExtraMaster::start(&node, "second", 1);
     let mut third = ExtraMaster::start(&node, "third", 2);
     // Masters without an agent are in the list of machines, too.
-    let machines = node.get("/v1/bramble/os");
+    let hosts = node.get("/v1/bramble/os");
     for master in ["second", "third"] {
-        let seen = machines.as_array().expect("a list").iter().find(|seen| seen["host"] == master);
-        let seen = seen.unwrap_or_else(|| panic!("no {master} in {machines}"));
-        let said = seen["message"].as_str().unwrap_or_default();
-        assert!(seen["masterOnly"] == true && said.contains("not booted from a"), "{seen}");
+        let entry = hosts.as_array().expect("a list").iter().find(|entry| entry["host"] == master);
+        let entry = entry.unwrap_or_else(|| panic!("no {master} in {hosts}"));
+        let message = entry["message"].as_str().unwrap_or_default();
+        assert!(entry["masterOnly"] == true && message.contains("not booted from a"), "{entry}");
     }
     second.kill();
     node.stop(Signal::SIGKILL);
@@ -247,14 +247,14 @@ fn the_last_of_three_masters_recovers_the_cluster() {
     let root = node.root().join("third");
     let mut command = node.inside(&bramble().display().to_string());
     command.args(["recover", "--yes", "--data-dir"]).arg(&third.data);
-    let said = good(&command.arg("--run-dir").arg(root.join("run")).output().expect("runs"));
-    assert!(said.contains("second") && said.contains(&node.name), "{said}");
+    let message = good(&command.arg("--run-dir").arg(root.join("run")).output().expect("runs"));
+    assert!(message.contains("second") && message.contains(&node.name), "{message}");
     assert!(third.process.wait().expect("it ended").success());
     third.process = ExtraMaster::command(&node, &root, "third", 2, None).spawn().expect("starts");
     eventually("the survivor leads with all it knew", || {
         let status = get_json(&node, 8082, "/v1/bramble/status")?;
-        let kept = get_json(&node, 8082, "/v2/apps/kept")?;
-        (status["elected"] == true && kept["app"]["id"] == "/kept").then_some(())
+        let retained = get_json(&node, 8082, "/v2/apps/kept")?;
+        (status["elected"] == true && retained["app"]["id"] == "/kept").then_some(())
     });
     let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("an answer");
     assert_eq!(secrets["secrets"][0]["name"], "password");

@@ -38,11 +38,11 @@ fn bad_requests_are_explained_and_change_nothing() {
         ("DELETE", "/v2/apps/none", None, 404, "App '/none' does not exist"),
         ("POST", "/v2/apps/none/restart", None, 404, "App '/none' does not exist"),
     ];
-    for (method, path, body, status, word) in rows {
-        let answer = node.api(method, path, body);
-        assert_eq!(answer.status, status, "{method} {path}: {answer:?}");
-        assert!(answer.json()["message"].is_string(), "{answer:?}");
-        assert!(answer.body.contains(word), "{method} {path}: {word} is not in {}", answer.body);
+    for (method, path, body, status, expected) in rows {
+        let response = node.api(method, path, body);
+        assert_eq!(response.status, status, "{method} {path}: {response:?}");
+        assert!(response.json()["message"].is_string(), "{response:?}");
+        assert!(response.body.contains(expected), "{method} {path}: {expected} is not in {}", response.body);
     }
     assert_eq!(node.get("/v2/apps")["apps"].as_array().map(Vec::len), Some(0));
     assert_eq!(node.get("/v2/deployments").as_array().map(Vec::len), Some(0));
@@ -119,8 +119,8 @@ fn an_unschedulable_app_reports_the_missing_resource() {
             let item = items.into_iter().find(|i| i["app"]["id"] == format!("/{id}"))?;
             item["lastUnusedOffers"].as_array().is_some_and(|o| !o.is_empty()).then_some(item)
         });
-        let said = item["lastUnusedOffers"][0]["reason"].to_string();
-        assert!(said.contains(reason), "{said}");
+        let reasons = item["lastUnusedOffers"][0]["reason"].to_string();
+        assert!(reasons.contains(reason), "{reasons}");
         let summary = item["processedOffersSummary"]["rejectSummaryLastOffers"]
             .as_array()
             .expect("a summary");
@@ -131,8 +131,8 @@ fn an_unschedulable_app_reports_the_missing_resource() {
     let app = r#"{"id":"wait","cmd":"sleep 100","cpus":9,"mem":16}"#;
     let output = node.bramble_with_input(&["deploy", "-", "--wait"], app.as_bytes());
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stderr).to_string();
-    assert!(said.contains("cpus") && said.contains('9'), "how much is short: {said}");
+    let reasons = String::from_utf8_lossy(&output.stderr).to_string();
+    assert!(reasons.contains("cpus") && reasons.contains('9'), "how much is short: {reasons}");
 }
 
 #[test]
@@ -151,12 +151,12 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
     node.up();
     let app = r#"{"id":"pinned","cmd":"sleep 100","cpus":0.1,"mem":16,"portDefinitions":[{"port":31000}],"requirePorts":true}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
-    let said = eventually("the taken port as a reason", || {
+    let reasons = eventually("the taken port as a reason", || {
         let why = node.get("/v1/bramble/why/pinned");
         let missing = why["outlook"]["agents"][0]["reasons"][0]["missing"].as_str()?.to_string();
         Some(missing)
     });
-    assert!(said.contains("31000"), "{said}");
+    assert!(reasons.contains("31000"), "{reasons}");
     let queue = node.get("/v2/queue?embed=lastUnusedOffers");
     let reason = &queue["queue"][0]["lastUnusedOffers"][0]["reason"];
     assert_eq!(*reason, json!(["InsufficientPorts"]));
@@ -174,8 +174,8 @@ fn a_port_or_directory_in_use_is_reported() {
     // The same data dir: the error names the process that uses it.
     let second = node.up_command().output().expect("it runs");
     assert!(!second.status.success());
-    let said = String::from_utf8_lossy(&second.stderr).to_string();
-    assert!(said.contains(&node.pid().to_string()) && said.contains("data"), "{said}");
+    let stderr = String::from_utf8_lossy(&second.stderr).to_string();
+    assert!(stderr.contains(&node.pid().to_string()) && stderr.contains("data"), "{stderr}");
     // Another data dir, the same port.
     let other = node.root().join("other");
     let mut command = node.inside(&bramble_tests::bramble().display().to_string());
@@ -187,8 +187,8 @@ fn a_port_or_directory_in_use_is_reported() {
         .arg(node.root().join("other-run"));
     let third = command.output().expect("it runs");
     assert!(!third.status.success());
-    let said = String::from_utf8_lossy(&third.stderr).to_string();
-    assert!(said.contains("8080"), "{said}");
+    let stderr = String::from_utf8_lossy(&third.stderr).to_string();
+    assert!(stderr.contains("8080"), "{stderr}");
     assert!(!other.join("identity").exists(), "a refused start made keys");
     node.get("/v2/info");
 }
@@ -208,8 +208,8 @@ fn an_invalid_flag_leaves_nothing_behind() {
         command.arg("up").arg("--data-dir").arg(node.data_dir());
         let output = command.args([flag, value]).output().expect("it runs");
         assert_eq!(output.status.code(), Some(1), "{flag} {value}: {output:?}");
-        let said = String::from_utf8_lossy(&output.stderr).to_string();
-        assert!(said.contains(&flag[2..]) && said.contains(value), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+        assert!(stderr.contains(&flag[2..]) && stderr.contains(value), "{stderr}");
         assert!(!node.data_dir().exists(), "{flag} {value} left a data directory");
     }
 }
@@ -236,9 +236,9 @@ fn a_full_disk_refuses_writes_and_recovers() {
         .status();
     assert!(!written.expect("dd runs").success(), "the disk should be full now");
     let app = r#"{"id":"late","cmd":"sleep 1","cpus":0.1,"mem":16,"instances":0}"#;
-    let refused = node.api("POST", "/v2/apps", Some(app));
-    assert_eq!(refused.status, 503, "{refused:?}");
-    let message = refused.json()["message"].to_string();
+    let response = node.api("POST", "/v2/apps", Some(app));
+    assert_eq!(response.status, 503, "{response:?}");
+    let message = response.json()["message"].to_string();
     assert!(
         message.contains("disk") || message.contains("space") || message.contains("free"),
         "{message}"
@@ -265,23 +265,23 @@ fn a_read_only_disk_is_named_at_start() {
     if !can_run_containers("read-only disk") {
         return;
     }
-    let place = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("a directory");
     let mounted =
-        Command::new("mount").args(["-t", "tmpfs", "-o", "ro", "tmpfs"]).arg(place.path()).status();
+        Command::new("mount").args(["-t", "tmpfs", "-o", "ro", "tmpfs"]).arg(dir.path()).status();
     assert!(mounted.expect("mount runs").success());
-    let _mount = Unmount(place.path().to_path_buf());
+    let _mount = Unmount(dir.path().to_path_buf());
     let node = Node::builder().prepare();
     let mut command = node.inside(&bramble_tests::bramble().display().to_string());
     command
         .arg("up")
         .arg("--data-dir")
-        .arg(place.path().join("data"))
+        .arg(dir.path().join("data"))
         .arg("--run-dir")
         .arg(node.run_dir());
     let output = command.output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stderr).to_string();
-    assert!(said.to_lowercase().contains("read-only"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+    assert!(stderr.to_lowercase().contains("read-only"), "{stderr}");
 }
 
 #[test]
@@ -302,13 +302,13 @@ fn remote_clients_are_rejected_without_open_api() {
         let output =
             node.inside("curl").args(["-sS", "-i", "--interface", "10.77.0.1", url]).output();
         let text = String::from_utf8_lossy(&output.expect("curl runs").stdout).to_string();
-        let answer = bramble_tests::Response::parse(&text).expect(expected);
+        let response = bramble_tests::Response::parse(&text).expect(expected);
         if expected == 401 {
             assert!(
-                answer.json()["message"].as_str().is_some_and(
+                response.json()["message"].as_str().is_some_and(
                     |m| m.contains("--open-api") && m.contains("bramble-image configure")
                 ),
-                "{answer:?}"
+                "{response:?}"
             );
         } else {
             eventually("a warning", || node.banner().contains("run code as root").then_some(()));

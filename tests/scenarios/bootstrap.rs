@@ -11,9 +11,9 @@ fn new_cluster(directory: &Path, name: &str) -> (PathBuf, String) {
     let output = new.args(["cluster", "new", name, "--json", "--out"]).arg(directory).output();
     let output = output.expect("it runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let made: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let file = made["foundingFile"].as_str().expect("a path").into();
-    (file, made["token"].as_str().expect("a token").into())
+    let created: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let file = created["foundingFile"].as_str().expect("a path").into();
+    (file, created["token"].as_str().expect("a token").into())
 }
 
 #[test]
@@ -44,19 +44,19 @@ fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
         ("agent", &file, &[], &["an agent cannot bootstrap a cluster", "`bramble up`"]),
         ("up", &file, &token, &["the token does not match bootstrap file", "the token is enough"]),
     ];
-    for (role, path, arguments, wanted) in cases {
+    for (role, path, arguments, expected) in cases {
         let node = Node::builder().role(role).prepare();
         let output = node.up_command().arg("--founding").arg(path).args(arguments).output();
         let output = output.expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
         let file = path.display().to_string();
-        for word in wanted.iter().chain([&file.as_str()]) {
-            assert!(said.contains(word), "{word:?} is missing: {said}");
+        for fragment in expected.iter().chain([&file.as_str()]) {
+            assert!(stderr.contains(fragment), "{fragment:?} is missing: {stderr}");
         }
-        let begun = ["identity/node.crt", "master"];
-        let begun = begun.map(|name| node.data_dir().join(name).exists());
-        assert_eq!(begun, [false; 2], "{path:?} began something");
+        let created = ["identity/node.crt", "master"];
+        let created = created.map(|name| node.data_dir().join(name).exists());
+        assert_eq!(created, [false; 2], "{path:?} began something");
     }
     assert_eq!(std::fs::read_to_string(&file).expect("text"), good, "and the good one is whole");
 }
@@ -69,14 +69,14 @@ fn a_cluster_member_ignores_bootstrap_files() {
     let mut node = Node::start();
     let (file, foreign) = new_cluster(node.root(), "other");
     let of = |node: &Node| node.get("/v1/bramble/status")["cluster"].clone();
-    let own = of(&node);
+    let cluster_id = of(&node);
     node.stop(nix::sys::signal::Signal::SIGTERM);
     for path in [file.clone(), node.root().join("nowhere")] {
         node.spawn_with(&["--founding", &path.display().to_string()]);
         bramble_tests::eventually("the node", || {
             (node.try_api("GET", "/v2/leader", None)?.status == 200).then_some(())
         });
-        assert_eq!(of(&node), own);
+        assert_eq!(of(&node), cluster_id);
         node.stop(nix::sys::signal::Signal::SIGTERM);
     }
     assert!(file.exists() && node.log().contains("belongs to another cluster"), "{}", node.log());
@@ -87,11 +87,11 @@ fn a_cluster_member_ignores_bootstrap_files() {
     bramble_tests::eventually("the node", || {
         (node.try_api("GET", "/v2/leader", None)?.status == 200).then_some(())
     });
-    assert_eq!(of(&node), own);
+    assert_eq!(of(&node), cluster_id);
     let log = node.log();
     let warned = log.lines().find(|line| line.contains("has NOT joined")).unwrap_or_default();
-    let own = own.as_str().expect("an id");
-    for word in ["WARN", own, &foreign[10..22], "bramble reset-identity", "omit --token"] {
-        assert!(warned.contains(word), "{word:?} is missing: {log}");
+    let cluster_id = cluster_id.as_str().expect("an id");
+    for fragment in ["WARN", cluster_id, &foreign[10..22], "bramble reset-identity", "omit --token"] {
+        assert!(warned.contains(fragment), "{fragment:?} is missing: {log}");
     }
 }

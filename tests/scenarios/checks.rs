@@ -27,23 +27,23 @@ const PORT: u16 = 9443;
 
 impl TlsServer {
     fn start(node: &Node) -> TlsServer {
-        let said = Arc::new(Mutex::new(ServerState::default()));
-        let shown = TlsServer(said.clone());
-        shown.set_response("HTTP/1.1 200 OK\r\n\r\n");
+        let state = Arc::new(Mutex::new(ServerState::default()));
+        let server = TlsServer(state.clone());
+        server.set_response("HTTP/1.1 200 OK\r\n\r\n");
         let listener = listen_inside(node);
         let config = self_signed();
         // The thread ends with the test's process.
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (said, config) = (said.clone(), config.clone());
-                std::thread::spawn(move || serve(stream, config, &said));
+                let (state, config) = (state.clone(), config.clone());
+                std::thread::spawn(move || serve(stream, config, &state));
             }
         });
-        shown
+        server
     }
 
-    fn set_response(&self, answer: &str) {
-        self.0.lock().expect("no test panics with it").response = answer.into();
+    fn set_response(&self, response: &str) {
+        self.0.lock().expect("no test panics with it").response = response.into();
     }
 
     /// The requests since the last call.
@@ -55,26 +55,26 @@ impl TlsServer {
 /// A socket stays in the network in which it was made; so a thread enters that network to make it.
 fn listen_inside(node: &Node) -> TcpListener {
     let network = File::open(format!("/proc/{}/ns/net", node.network_pid())).expect("a namespace");
-    let made = std::thread::spawn(move || {
+    let thread = std::thread::spawn(move || {
         setns(network, CloneFlags::CLONE_NEWNET).expect("root may enter it");
         TcpListener::bind(("127.0.0.1", PORT)).expect("the port is free")
     });
-    made.join().expect("a listener")
+    thread.join().expect("a listener")
 }
 
 fn self_signed() -> Arc<ServerConfig> {
-    let made = rcgen::generate_simple_self_signed(vec!["somebody.else".into()]).expect("made");
-    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let generated = rcgen::generate_simple_self_signed(vec!["somebody.else".into()]).expect("made");
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key.into());
+        .with_single_cert(vec![generated.cert.der().clone()], key.into());
     Arc::new(config.expect("the key fits its certificate"))
 }
 
-fn serve(stream: TcpStream, config: Arc<ServerConfig>, said: &Mutex<ServerState>) {
+fn serve(stream: TcpStream, config: Arc<ServerConfig>, state: &Mutex<ServerState>) {
     let Ok(connection) = ServerConnection::new(config) else { return };
     let mut stream = StreamOwned::new(connection, stream);
     let mut head = Vec::new();
@@ -86,12 +86,12 @@ fn serve(stream: TcpStream, config: Arc<ServerConfig>, said: &Mutex<ServerState>
         }
     }
     let path = String::from_utf8_lossy(&head).split(' ').nth(1).unwrap_or_default().to_string();
-    let answer = {
-        let mut said = said.lock().expect("no test panics with it");
-        said.requests.push(path);
-        said.response.clone()
+    let response = {
+        let mut state = state.lock().expect("no test panics with it");
+        state.requests.push(path);
+        state.response.clone()
     };
-    let _ = stream.write_all(answer.as_bytes());
+    let _ = stream.write_all(response.as_bytes());
     stream.conn.send_close_notify();
     let _ = stream.flush();
 }
@@ -117,21 +117,21 @@ fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
         "healthChecks": [check("HTTPS", "/up"), check("MESOS_HTTPS", "/alive")] });
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let both = |alive: bool| {
-        let seen = results(&node, "secure");
-        (seen.len() == 2 && seen.iter().all(|r| r["alive"] == alive)).then_some(seen)
+        let observed = results(&node, "secure");
+        (observed.len() == 2 && observed.iter().all(|r| r["alive"] == alive)).then_some(observed)
     };
     eventually("both checks to succeed", || both(true));
-    let asked = server.take_requests();
-    assert!(["/up", "/alive"].iter().all(|path| asked.iter().any(|a| a == path)), "{asked:?}");
+    let requests = server.take_requests();
+    assert!(["/up", "/alive"].iter().all(|path| requests.iter().any(|a| a == path)), "{requests:?}");
 
     server.set_response("HTTP/1.1 302 Found\r\nLocation: https://127.0.0.1:9443/elsewhere\r\n\r\n");
     server.take_requests();
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     eventually("some more probes", || {
-        asked.extend(server.take_requests());
-        (asked.len() >= 6).then_some(())
+        requests.extend(server.take_requests());
+        (requests.len() >= 6).then_some(())
     });
-    assert!(!asked.iter().any(|path| path == "/elsewhere"), "{asked:?}");
+    assert!(!requests.iter().any(|path| path == "/elsewhere"), "{requests:?}");
     assert!(both(true).is_some(), "a redirect is a success");
 
     server.set_response("HTTP/1.1 500 Oops\r\n\r\n");
@@ -169,8 +169,8 @@ fn probes(node: &Node, task: &Value) -> PathBuf {
 
 fn wait_for_probes(file: &Path, more: usize) {
     let count = || std::fs::read_to_string(file).unwrap_or_default().lines().count();
-    let begun = count();
-    eventually("the check to go on", || (count() >= begun + more).then_some(()));
+    let initial = count();
+    eventually("the check to go on", || (count() >= initial + more).then_some(()));
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn a_master_that_hangs_or_dies_fails_no_check() {
               "timeoutSeconds": 20, "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1 }] });
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let healthy = |node: &Node| {
-        let seen = results(node, "checked");
-        (seen.len() == 2 && seen.iter().all(|r| r["alive"] == true)).then_some(seen)
+        let observed = results(node, "checked");
+        (observed.len() == 2 && observed.iter().all(|r| r["alive"] == true)).then_some(observed)
     };
     eventually("a healthy task", || healthy(&node));
     let task = node.running("checked", 1).remove(0);

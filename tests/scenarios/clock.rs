@@ -79,8 +79,8 @@ fn a_cluster_survives_clock_jumps_of_decades() {
         versions.push(change(&node, round + 1));
     }
     assert!(versions.is_sorted(), "{versions:?}");
-    let moments: Vec<u64> = versions.iter().map(|text| millis(text)).collect();
-    for pair in moments.windows(2) {
+    let timestamps: Vec<u64> = versions.iter().map(|text| millis(text)).collect();
+    for pair in timestamps.windows(2) {
         // With a clock that stands still, each version would be one millisecond after the one
         // before.
         assert!(pair[1] - pair[0] > 100, "time stands still: {versions:?}");

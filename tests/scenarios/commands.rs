@@ -83,8 +83,8 @@ fn exec_and_its_command_exit_together() {
     // An input that stays open, as of a terminal, does not delay the end.
     let mut open = node.command(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
     let mut open = open.stdin(Stdio::piped()).spawn().expect("starts");
-    let ended = eventually("the end of exec -t", || open.try_wait().ok().flatten());
-    assert_eq!(ended.code(), Some(7));
+    let exit = eventually("the end of exec -t", || open.try_wait().ok().flatten());
+    assert_eq!(exit.code(), Some(7));
     // If the command does not read its input, its output and exit code still arrive.
     let mut unread = node.command(&["exec", "/shop/web", "--", "sh", "-c", "echo out; exit 5"]);
     let input = node.root().join("unread");
@@ -97,14 +97,14 @@ fn exec_and_its_command_exit_together() {
     // A command without output ends together with its client.
     let mut silent = node.command(&["exec", "/shop/web", "--", "sleep", "54321"]);
     let mut silent = silent.stdin(Stdio::null()).spawn().expect("starts");
-    let seen = || {
+    let is_running = || {
         let all = ["exec", "/shop/web", "--", "sh", "-c", "cat /proc/[0-9]*/cmdline"];
         out(&node.bramble(&all)).contains("54321")
     };
-    eventually("the silent command", || seen().then_some(()));
+    eventually("the silent command", || is_running().then_some(()));
     silent.kill().expect("killed");
     silent.wait().expect("ended");
-    eventually("the silent command's end", || (!seen()).then_some(()));
+    eventually("the silent command's end", || (!is_running()).then_some(()));
 }
 
 /// A command does what was requested or names the right command; an ambiguous name deletes nothing.
@@ -119,7 +119,7 @@ fn versions_images_and_groups_are_distinguished() {
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).to_string()
     };
-    let refused = |arguments: &[&str]| {
+    let error_of = |arguments: &[&str]| {
         let output = node.bramble(arguments);
         assert!(!output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stderr).to_string()
@@ -147,9 +147,9 @@ fn versions_images_and_groups_are_distinguished() {
     let app = node.get("/v2/apps/shop/web")["app"].clone();
     assert_eq!(app["container"]["docker"]["image"], "web:1");
 
-    assert!(refused(&["images", "rm", "web:1"]).contains("image web:1 is in use by /shop/web"));
+    assert!(error_of(&["images", "rm", "web:1"]).contains("image web:1 is in use by /shop/web"));
     assert!(run(&["images", "rm", "web:2"]).contains("from 1 node\n"));
-    assert!(refused(&["rm", "shop"]).contains("rm --group shop"));
+    assert!(error_of(&["rm", "shop"]).contains("rm --group shop"));
     run(&["rm", "--group", "shop", "--wait"]);
     assert!(run(&["images", "rm", "web:1"]).contains("removed"));
 
@@ -188,20 +188,20 @@ fn a_failed_deploy_reports_the_reason() {
         return;
     }
     let node = Node::start();
-    let sick = r#"{"id":"sick","cmd":"sleep 100","cpus":0.1,"mem":16,"healthChecks":[{"protocol":"COMMAND","command":{"value":"false"},"delaySeconds":0,"gracePeriodSeconds":0,"intervalSeconds":1,"maxConsecutiveFailures":0}]}"#;
+    let unhealthy = r#"{"id":"sick","cmd":"sleep 100","cpus":0.1,"mem":16,"healthChecks":[{"protocol":"COMMAND","command":{"value":"false"},"delaySeconds":0,"gracePeriodSeconds":0,"intervalSeconds":1,"maxConsecutiveFailures":0}]}"#;
     let rows = [
         (r#"{"id":"fails","cmd":"exit 9","cpus":0.1,"mem":16}"#, "30", 1, "exited with status 9"),
         (r#"{"id":"late","cmd":"sleep 0.3; exit 8","cpus":0.1,"mem":16}"#, "30", 1, "status 8"),
         (r#"[{"id":"huge","cmd":"sleep 9","cpus":9000}]"#, "60", 1, "/huge: 1 unschedulable"),
         (r#"[{"id":"slow","cmd":"sleep 9","cpus":9000}]"#, "1", 4, "/slow: 1 unschedulable"),
-        (sick, "12", 4, "sick: 1/1 running, 0 healthy"),
+        (unhealthy, "12", 4, "sick: 1/1 running, 0 healthy"),
     ];
     for (app, seconds, code, reason) in rows {
         let wait = ["deploy", "-", "--wait", "--timeout", seconds];
         let output = node.bramble_with_input(&wait, app.as_bytes());
         assert_eq!(output.status.code(), Some(code), "{app}: {output:?}");
-        let said = String::from_utf8_lossy(&output.stderr).to_string();
-        assert!(said.contains(reason), "{app}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+        assert!(stderr.contains(reason), "{app}: {stderr}");
     }
     // An app that cannot be deployed can be removed, although its deployment has not ended.
     assert_eq!(good(node.bramble(&["rm", "huge", "--wait"])), "done\n");

@@ -135,10 +135,10 @@ fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
         let output = node.bramble(&["logs", &task]);
         String::from_utf8_lossy(&output.stdout).contains("ready").then_some(())
     });
-    let began = Instant::now();
+    let started = Instant::now();
     node.api("DELETE", "/v2/apps/heeds", None).expect(200);
     node.wait_clean();
-    assert!(began.elapsed() < Duration::from_secs(120), "it waited for the grace period");
+    assert!(started.elapsed() < Duration::from_secs(120), "it waited for the grace period");
     // The master has no record of the app any more; the task's output stays on its node.
     let log = node.data_dir().join("sandboxes").join(&task).join("stdout");
     assert_eq!(std::fs::read_to_string(log).expect("its output"), "ready\nbye\n");
@@ -158,10 +158,10 @@ fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
         let output = node.bramble(&["logs", "stubborn"]);
         String::from_utf8_lossy(&output.stdout).contains("ready").then_some(())
     });
-    let began = Instant::now();
+    let started = Instant::now();
     node.api("DELETE", "/v2/apps/stubborn", None).expect(200);
     node.wait_clean();
-    assert!(began.elapsed() >= Duration::from_millis(1_900), "the grace was not given");
+    assert!(started.elapsed() >= Duration::from_millis(1_900), "the grace was not given");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_command_task_sees_little_of_the_host() {
         let (text, code) = exec(&node, &task, &format!("ls -d {hidden}"));
         assert_ne!(code, 0, "{hidden} is visible: {text}");
     }
-    let refused = [
+    let forbidden = [
         "touch /usr/mine",
         "touch /bin/mine",
         "mknod /tmp/disk b 254 0 && head -c 1 /tmp/disk",
@@ -195,7 +195,7 @@ fn a_command_task_sees_little_of_the_host() {
         "cat /dev/kmsg",
         "echo 1 > /proc/sys/kernel/sysrq",
     ];
-    for command in refused {
+    for command in forbidden {
         let (text, code) = exec(&node, &task, command);
         assert_ne!(code, 0, "{command}: {text}");
     }
@@ -292,12 +292,12 @@ fn output_is_bounded() {
     let sandbox = node.data_dir().join("sandboxes").join(&task);
     eventually("a rotated log", || sandbox.join("stdout.1").exists().then_some(()));
     // The task writes far more than is kept; the kept output never exceeds its limit.
-    let began = Instant::now();
+    let started = Instant::now();
     let mut largest = 0;
     eventually("three seconds of writing", || {
         let size = |name: &str| std::fs::metadata(sandbox.join(name)).map_or(0, |m| m.len());
         largest = largest.max(size("stdout") + size("stdout.1"));
-        (began.elapsed() > Duration::from_secs(3)).then_some(())
+        (started.elapsed() > Duration::from_secs(3)).then_some(())
     });
     assert!(largest < 64 << 20, "{largest} bytes of output are kept");
 }

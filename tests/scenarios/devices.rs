@@ -81,7 +81,7 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     if !can_run_containers("devices") {
         return;
     }
-    let (node, second, [here, there]) = machines();
+    let (node, second, [local_sysfs, remote_sysfs]) = machines();
     let zigbee = json!({"id": "zigbee", "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
         "cmd": "[ $BRAMBLE_DEVICE_0 = /dev/zigbee ] && : > /dev/zigbee && exec sleep 100000",
         "user": "nobody",
@@ -89,7 +89,7 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     node.api("POST", "/v2/apps", Some(&zigbee.to_string())).expect(201);
     why(&node, "zigbee", "device usb:10c4:ea60 not found (connect usb:10c4:ea60 to this node)");
 
-    plug(&there);
+    plug(&remote_sysfs);
     let task = running_on(&node, "zigbee", "second");
     let id = task["id"].as_str().expect("an id").to_string();
     let listed = good(&node, &["agents", "devices", "second"]);
@@ -105,12 +105,12 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     why(&node, "other", "second: device serial:AB01 is in use by another task");
     node.api("DELETE", "/v2/apps/other", None).expect(200);
     // A container has only the devices that its label names.
-    let seen = good(&node, &["exec", "zigbee", "--", "sh", "-c", "ls -l /dev"]);
-    assert!(seen.contains("zigbee") && !seen.contains("ttyUSB0"), "{seen}");
+    let listing = good(&node, &["exec", "zigbee", "--", "sh", "-c", "ls -l /dev"]);
+    assert!(listing.contains("zigbee") && !listing.contains("ttyUSB0"), "{listing}");
 
-    unplug(&there);
+    unplug(&remote_sysfs);
     why(&node, "zigbee", "device usb:10c4:ea60 not found");
-    plug(&here);
+    plug(&local_sysfs);
     let moved = running_on(&node, "zigbee", &node.name);
     assert_ne!(moved["id"], id.as_str());
     let log = fs::read_to_string(node.root().join("second/log")).unwrap_or_default();
@@ -123,7 +123,7 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     node.up();
     assert_eq!(running_on(&node, "zigbee", &node.name)["id"], moved["id"]);
     node.stop(nix::sys::signal::Signal::SIGKILL);
-    unplug(&here);
+    unplug(&local_sysfs);
     node.up();
     eventually("the end of the task", || node.tasks("zigbee").is_empty().then_some(()));
     node.wait_clean();
@@ -134,7 +134,7 @@ fn nodes_report_hardware_health() {
     if !can_run_containers("hardware") {
         return;
     }
-    let (node, _second, [here, _]) = machines();
+    let (node, _second, [local_sysfs, _]) = machines();
     let throttled = "devices/platform/soc/soc:firmware/get_throttled";
     let hardware = || node.get(&format!("/v1/bramble/agents/{}", node.name));
     let agent = eventually("readings", || {
@@ -147,7 +147,7 @@ fn nodes_report_hardware_health() {
     assert_eq!(agent["attributes"]["page_size"], pages.to_string());
 
     put(
-        &here,
+        &local_sysfs,
         &[
             (throttled, "50005"),
             ("class/thermal/thermal_zone0/temp", "82500"),
@@ -156,28 +156,28 @@ fn nodes_report_hardware_health() {
     );
     let agent = eventually("trouble", || {
         let agent = hardware();
-        let known = agent["attributes"]["undervoltage"] == "yes";
-        (known && agent["hardware"]["undervoltage"] == "now").then_some(agent)
+        let reported = agent["attributes"]["undervoltage"] == "yes";
+        (reported && agent["hardware"]["undervoltage"] == "now").then_some(agent)
     });
-    let told = &agent["hardware"];
-    assert_eq!((&told["throttled"], &told["diskWear"]), (&json!("now"), &json!(90)));
+    let readings = &agent["hardware"];
+    assert_eq!((&readings["throttled"], &readings["diskWear"]), (&json!("now"), &json!(90)));
     assert!(good(&node, &["agents"]).contains("82C"));
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     for part in
         ["undervoltage detected now", "CPU throttling detected now", "82 degrees", "90% of its"]
     {
-        let own = format!("{}: ", node.name);
-        let line = said.lines().find(|line| line.contains(part));
-        assert!(line.is_some_and(|line| line.starts_with(&own)), "{part} in {said}");
+        let prefix = format!("{}: ", node.name);
+        let line = stdout.lines().find(|line| line.contains(part));
+        assert!(line.is_some_and(|line| line.starts_with(&prefix)), "{part} in {stdout}");
     }
     // Constraints can use the readings.
     let strong = json!({"id": "strong", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
         "constraints": [["undervoltage", "UNLIKE", "yes"]]});
     node.api("POST", "/v2/apps", Some(&strong.to_string())).expect(201);
     running_on(&node, "strong", "second");
-    put(&here, &[(throttled, "50000")]);
+    put(&local_sysfs, &[(throttled, "50000")]);
     eventually("an end of the trouble", || {
         (hardware()["hardware"]["undervoltage"] == "earlier").then_some(())
     });
@@ -187,7 +187,7 @@ fn nodes_report_hardware_health() {
 fn a_label_that_cannot_be_read_is_refused() {
     let node = Node::start();
     let bad = json!({"id": "bad", "cmd": "true", "labels": {"BRAMBLE_DEVICES": "usb:xyz"}});
-    let answer = node.api("POST", "/v2/apps", Some(&bad.to_string())).expect(422);
-    let said = answer.json().to_string();
-    assert!(said.contains("/labels/BRAMBLE_DEVICES") && said.contains("10c4:ea60"), "{said}");
+    let response = node.api("POST", "/v2/apps", Some(&bad.to_string())).expect(422);
+    let body = response.json().to_string();
+    assert!(body.contains("/labels/BRAMBLE_DEVICES") && body.contains("10c4:ea60"), "{body}");
 }

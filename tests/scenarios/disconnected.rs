@@ -64,9 +64,9 @@ fn log(first: &Node, agent: &JoinedAgent) -> String {
 /// not enough: they may belong to a start that fails.
 fn runs_again(first: &Node, agent: &JoinedAgent, task: &str, before: &[i32]) -> Vec<i32> {
     eventually(&format!("{task} runs again\n{}", log(first, agent)), || {
-        let told = log(first, agent);
+        let agent_log = log(first, agent);
         let mut of_task =
-            told.lines().filter(|line| line.contains(task) && line.contains("state="));
+            agent_log.lines().filter(|line| line.contains(task) && line.contains("state="));
         of_task.next_back().filter(|line| line.contains("TASK_RUNNING"))?;
         let now = processes(agent, task);
         (!now.is_empty() && now.iter().all(|pid| !before.contains(pid))).then_some(now)
@@ -99,19 +99,19 @@ fn a_disconnected_agent_restarts_a_crashed_task_and_the_master_adopts_it() {
         return;
     }
     let mut first = Node::start();
-    let far = join(&first, "far");
+    let remote = join(&first, "far");
     let task = deploy(&first, "lonely", json!({}));
-    let pids = processes(&far, &task);
+    let pids = processes(&remote, &task);
     first.stop(Signal::SIGKILL);
     // At once: the agent has not yet noticed that there is no master.
     kill_all(&pids);
-    let pids = runs_again(&first, &far, &task, &pids);
+    let pids = runs_again(&first, &remote, &task, &pids);
     kill_all(&pids);
-    let pids = runs_again(&first, &far, &task, &pids);
-    assert_tasks_survive_reconnect(&mut first, &far, "lonely", &task, &pids);
-    let told = first.running("lonely", 1);
-    let shown = first.get("/v2/apps/lonely/tasks")["tasks"][0].clone();
-    assert_eq!(shown["id"], told[0]["id"]);
+    let pids = runs_again(&first, &remote, &task, &pids);
+    assert_tasks_survive_reconnect(&mut first, &remote, "lonely", &task, &pids);
+    let running = first.running("lonely", 1);
+    let reported = first.get("/v2/apps/lonely/tasks")["tasks"][0].clone();
+    assert_eq!(reported["id"], running[0]["id"]);
 }
 
 #[test]
@@ -120,36 +120,36 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
         return;
     }
     let mut first = Node::start();
-    let mut far = join(&first, "far");
+    let mut remote = join(&first, "far");
     let task = deploy(&first, "lonely", json!({}));
     let single = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
-    assert!(!processes(&far, &single).is_empty());
+    assert!(!processes(&remote, &single).is_empty());
     let stopped = deploy(&first, "stopped", json!({}));
     first.api("DELETE", "/v2/apps/stopped", None).expect(200);
-    eventually("its end", || processes(&far, &stopped).is_empty().then_some(()));
+    eventually("its end", || processes(&remote, &stopped).is_empty().then_some(()));
     first.stop(Signal::SIGKILL);
     // All processes die at once, and the run dir (a tmpfs) is lost.
-    far.kill();
-    let before = [executors(&far), cgroup_processes(&far.cgroup_parent)].concat();
+    remote.kill();
+    let before = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
     kill_all(&before);
     eventually("the end of everything", || {
-        let left = [executors(&far), cgroup_processes(&far.cgroup_parent)].concat();
+        let left = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
         left.is_empty().then_some(())
     });
-    std::fs::remove_dir_all(&far.run_dir).expect("the run dir can be removed");
+    std::fs::remove_dir_all(&remote.run_dir).expect("the run dir can be removed");
     let start = Instant::now();
-    far.spawn();
-    let pids = runs_again(&first, &far, &task, &before);
+    remote.spawn();
+    let pids = runs_again(&first, &remote, &task, &before);
     eprintln!("cold boot to running: {:?}", start.elapsed());
     // A task that must not run twice waits for a master, and a task that had ended stays so.
-    assert!(processes(&far, &single).is_empty() && processes(&far, &stopped).is_empty());
-    assert_tasks_survive_reconnect(&mut first, &far, "lonely", &task, &pids);
+    assert!(processes(&remote, &single).is_empty() && processes(&remote, &stopped).is_empty());
+    assert_tasks_survive_reconnect(&mut first, &remote, "lonely", &task, &pids);
     let again = eventually("the singleton as a new task", || {
         let tasks = first.tasks("single");
         let runs = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
         runs.then(|| task_id(&tasks)).filter(|id| *id != single)
     });
-    assert!(!processes(&far, &again).is_empty() && processes(&far, &single).is_empty());
+    assert!(!processes(&remote, &again).is_empty() && processes(&remote, &single).is_empty());
 }
 
 #[test]
@@ -158,28 +158,28 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
         return;
     }
     let mut first = Node::start();
-    let far = join(&first, "far");
-    let kept = deploy(&first, "kept", json!({"BRAMBLE_ON_PARTITION": "keep"}));
+    let remote = join(&first, "far");
+    let retained = deploy(&first, "kept", json!({"BRAMBLE_ON_PARTITION": "keep"}));
     let stops = deploy(&first, "stops", json!({"BRAMBLE_ON_PARTITION": "stop:1s"}));
     let single = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
-    let pids = processes(&far, &kept);
+    let pids = processes(&remote, &retained);
     // Leases are renewed: with a master, all tasks run for longer than one lease.
-    let all = [&kept, &stops, &single];
-    throughout(LONGER_THAN_A_LEASE, &format!("all run\n{}", log(&first, &far)), || {
-        all.iter().all(|task| !processes(&far, task).is_empty())
+    let all = [&retained, &stops, &single];
+    throughout(LONGER_THAN_A_LEASE, &format!("all run\n{}", log(&first, &remote)), || {
+        all.iter().all(|task| !processes(&remote, task).is_empty())
     });
     first.stop(Signal::SIGKILL);
     eventually("the end of what does not run cut off", || {
-        (processes(&far, &stops).is_empty() && processes(&far, &single).is_empty()).then_some(())
+        (processes(&remote, &stops).is_empty() && processes(&remote, &single).is_empty()).then_some(())
     });
-    assert_tasks_survive_reconnect(&mut first, &far, "kept", &kept, &pids);
+    assert_tasks_survive_reconnect(&mut first, &remote, "kept", &retained, &pids);
     for (id, before) in [("stops", &stops), ("single", &single)] {
         let tasks = first.running(id, 1);
         assert_ne!(task_id(&tasks), *before, "{id}");
         let failure = &first.get(&format!("/v2/apps/{id}"))["app"]["lastTaskFailure"];
         assert!(failure.is_null(), "{id} was stopped on purpose: {failure}");
     }
-    assert!(!processes(&far, &kept).is_empty());
+    assert!(!processes(&remote, &retained).is_empty());
 }
 
 #[test]

@@ -43,8 +43,8 @@ fn query(node: &Node, kind: &str, name: &str, server: &str) -> String {
 
 /// Whether the output of `nslookup` resolves the name to the node's address. The server's address,
 /// which is printed first, is skipped.
-fn has_address(said: &str) -> bool {
-    said.split_once("Name:").is_some_and(|(_, answer)| answer.contains(ADDRESS))
+fn has_address(output: &str) -> bool {
+    output.split_once("Name:").is_some_and(|(_, response)| response.contains(ADDRESS))
 }
 
 fn gateways(node: &Node) -> Vec<i32> {
@@ -118,9 +118,9 @@ fn apps_are_found_by_their_names() {
     node.set_program(&other);
     node.spawn();
     eventually("another gateway", || (gateways(&node) != before).then_some(()));
-    let asked = std::time::Instant::now();
+    let started = std::time::Instant::now();
     assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
-    assert!(asked.elapsed() < RETRY_DELAY, "a question was lost: {:?}", asked.elapsed());
+    assert!(started.elapsed() < RETRY_DELAY, "a question was lost: {:?}", started.elapsed());
     eventually("the container's name server", || inside(&node).then_some(()));
 
     // A killed gateway is replaced.

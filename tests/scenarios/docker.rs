@@ -40,9 +40,9 @@ fn a_compose_file_and_a_line_of_docker_run() {
         String::from_utf8_lossy(&output.stdout).contains("from the database").then_some(())
     });
     let run = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
-    let said = succeed(node.command(&run));
-    assert!(said.contains("/one is running on"), "{said}");
+    let stdout = succeed(node.command(&run));
+    assert!(stdout.contains("/one is running on"), "{stdout}");
     let again = node.bramble(&run);
-    let said = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert!(!again.status.success() && said.contains("--name"), "{said}");
+    let stdout = String::from_utf8_lossy(&again.stderr).into_owned();
+    assert!(!again.status.success() && stdout.contains("--name"), "{stdout}");
 }

@@ -47,23 +47,23 @@ fn draining_migrates_tasks_without_losing_capacity() {
 
     let mut waiting = node.command(&["drain", &from, "--wait"]);
     let mut waiting = waiting.stdout(Stdio::piped()).spawn().expect("drain starts");
-    let (mut least, mut most) = (usize::MAX, 0);
-    let ended = eventually(&format!("the end of drain\n{}", node.log()), || {
+    let (mut min_running, mut max_total) = (usize::MAX, 0);
+    let exit = eventually(&format!("the end of drain\n{}", node.log()), || {
         let (tasks, only) = (node.tasks("web"), node.tasks("only"));
-        (least, most) = (least.min(running(&tasks)), most.max(tasks.len()));
+        (min_running, max_total) = (min_running.min(running(&tasks)), max_total.max(tasks.len()));
         assert!(only.len() <= 1, "never two: {only:?}");
         waiting.try_wait().expect("it is ours")
     });
-    assert!(ended.success(), "{ended}");
-    let told = waiting.wait_with_output().expect("its output").stdout;
-    let told = String::from_utf8_lossy(&told).into_owned();
-    assert!(told.ends_with(&format!("{from}: 0 tasks left\n")), "{told}");
-    assert!(least >= 4 && most <= 5, "between {least} and {most} tasks");
+    assert!(exit.success(), "{exit}");
+    let stdout = waiting.wait_with_output().expect("its output").stdout;
+    let stdout = String::from_utf8_lossy(&stdout).into_owned();
+    assert!(stdout.ends_with(&format!("{from}: 0 tasks left\n")), "{stdout}");
+    assert!(min_running >= 4 && max_total <= 5, "between {min_running} and {max_total} tasks");
     assert_eq!(on(&node.running("web", 4), to), 4);
     assert_eq!(on(&node.running("only", 1), to), 1);
-    let row = |word: &str| {
+    let row = |status: &str| {
         let table = good(&node, &["agents"]);
-        table.lines().any(|line| line.starts_with(&from) && line.contains(word))
+        table.lines().any(|line| line.starts_with(&from) && line.contains(status))
     };
     assert!(row("DRAINED"));
 
@@ -79,14 +79,14 @@ fn draining_migrates_tasks_without_losing_capacity() {
     eventually("the reason in the queue", || {
         let queue = node.get("/v2/queue?embed=lastUnusedOffers");
         let offers = queue["queue"][0]["lastUnusedOffers"].as_array()?.clone();
-        let own = offers.iter().find(|o| o["offer"]["hostname"] == from.as_str())?;
-        (own["reason"][0] == "AgentMaintenance").then_some(())
+        let offer = offers.iter().find(|o| o["offer"]["hostname"] == from.as_str())?;
+        (offer["reason"][0] == "AgentMaintenance").then_some(())
     });
     let why = good(&node, &["why", "bound"]);
     assert!(why.contains(&format!("node is draining (bramble undrain {from})")), "{why}");
 
-    let said = good(&node, &["undrain", &from]);
-    assert_eq!(said, format!("{from} is schedulable\n"));
+    let undrain_output = good(&node, &["undrain", &from]);
+    assert_eq!(undrain_output, format!("{from} is schedulable\n"));
     assert_eq!(node.running("bound", 1)[0]["host"], from.as_str());
     assert!(
         good(&node, &["agents"]).lines().any(|l| l.starts_with(&from) && l.contains("connected"))
@@ -113,11 +113,11 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     let before = (node.running("db", 1), node.running("web", 1));
     let output = node.bramble(&["drain", &name, "--wait", "--timeout", "1"]);
     assert_eq!(output.status.code(), Some(4), "{output:?}");
-    let (told, error) =
+    let (stdout, error) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(told.starts_with(&format!("{name}: 2 tasks left\n")), "{told}");
-    for words in ["its app has a persistent volume on this node", "there is no other agent"] {
-        assert!(told.contains(words) && error.contains(words), "{told}{error}");
+    assert!(stdout.starts_with(&format!("{name}: 2 tasks left\n")), "{stdout}");
+    for reason in ["its app has a persistent volume on this node", "there is no other agent"] {
+        assert!(stdout.contains(reason) && error.contains(reason), "{stdout}{error}");
     }
     let ids = |tasks: &[Value]| tasks.iter().map(|t| t["id"].clone()).collect::<Vec<_>>();
     assert_eq!(ids(&node.running("db", 1)), ids(&before.0));
@@ -148,11 +148,11 @@ fn an_app_is_rebalanced_when_a_node_returns() {
         (running(&tasks) == 4 && on(&tasks, &node.name) == 4 && tasks.len() == 4).then_some(())
     });
     let _second = node.joined_by(&node, "second", "127.0.0.1:7443", &quic);
-    let mut least = usize::MAX;
+    let mut min_running = usize::MAX;
     eventually(&format!("two on each\n{}", node.log()), || {
         let tasks = node.tasks("web");
-        least = least.min(running(&tasks));
+        min_running = min_running.min(running(&tasks));
         (running(&tasks) == 4 && tasks.len() == 4 && on(&tasks, "second") == 2).then_some(())
     });
-    assert!(least >= 4, "{least} tasks");
+    assert!(min_running >= 4, "{min_running} tasks");
 }

@@ -76,16 +76,16 @@ fn an_app_that_keeps_the_disk_full_can_be_removed() {
     node.api("POST", "/v2/apps", Some(&greedy.to_string())).expect(201);
     node.doctor_reports("nearly full");
     eventually("new apps are refused", || {
-        let answer = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
+        let response = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
         node.api("DELETE", "/v2/apps/new?force=true", None);
-        (answer.status == 503).then_some(())
+        (response.status == 503).then_some(())
     });
     // The task takes every block that the restart frees.
     node.stop(Signal::SIGTERM);
     node.up();
     node.succeeds(&["rm", "greedy", "--volumes", "--wait"]);
     eventually("new apps are accepted", || {
-        let answer = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
-        (answer.status == 201).then_some(())
+        let response = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
+        (response.status == 201).then_some(())
     });
 }

@@ -15,14 +15,14 @@ fn the_2015_requests_get_the_2015_responses() {
     }
     let node = Node::start();
     for (id, request, expected) in [("hello", HELLO, HELLO_REPLY), ("nginx", NGINX, NGINX_REPLY)] {
-        let answer = node.api("POST", "/v2/apps", Some(request)).expect(201);
+        let response = node.api("POST", "/v2/apps", Some(request)).expect(201);
         let location = format!("http://localhost:8080/v2/apps/{id}");
-        assert_eq!(answer.header("location"), Some(location.as_str()));
-        assert_eq!(answer.header("content-type"), Some("application/json"));
-        assert!(answer.header("marathon-deployment-id").is_some_and(|id| id.len() == 36));
-        let version = answer.json()["version"].as_str().expect("a version").to_string();
+        assert_eq!(response.header("location"), Some(location.as_str()));
+        assert_eq!(response.header("content-type"), Some("application/json"));
+        assert!(response.header("marathon-deployment-id").is_some_and(|id| id.len() == 36));
+        let version = response.json()["version"].as_str().expect("a version").to_string();
         assert_eq!(version.len(), 24, "{version}");
-        assert_eq!(answer.body, expected.replace("VERSION", &version));
+        assert_eq!(response.body, expected.replace("VERSION", &version));
     }
     // A later GET returns the canonical form, with ports assigned.
     let app = &node.get("/v2/apps/nginx")["app"];
@@ -42,31 +42,31 @@ fn every_classic_request_gets_its_classic_response() {
     let node = Node::start();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR"));
     let fixtures = fixtures.join("../master/src/normalize/fixtures/classic");
-    let mut asked = 0;
+    let mut count = 0;
     for entry in std::fs::read_dir(fixtures).expect("the fixtures lie in the tree") {
         let path = entry.expect("the fixtures can be read").path();
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
         let read = |path: &Path| std::fs::read_to_string(path).expect("a fixture can be read");
-        let answer = node.api("POST", "/v2/apps", Some(&read(&path)));
-        asked += 1;
+        let response = node.api("POST", "/v2/apps", Some(&read(&path)));
+        count += 1;
         if read(&path).contains("volumes-from") {
-            assert!(answer.expect(422).body.contains("add the volume to each app"));
+            assert!(response.expect(422).body.contains("add the volume to each app"));
             continue;
         }
-        let answer = answer.expect(201);
-        let reply = answer.json();
+        let response = response.expect(201);
+        let reply = response.json();
         let version = reply["version"].as_str().expect("a version");
         let id = reply["id"].as_str().expect("an id");
-        let (head, _) = answer.body.rsplit_once(version).expect("the version stands in the body");
+        let (head, _) = response.body.rsplit_once(version).expect("the version stands in the body");
         let expected = read(&path.with_extension("reply"));
         assert!(expected.trim_end().starts_with(head), "{}: {head}", path.display());
         // Several fixtures are about the same app.
         node.api("DELETE", &format!("/v2/apps{id}?force=true"), None).expect(200);
         node.deployed();
     }
-    assert!(asked >= 21, "only {asked} requests were asked");
+    assert!(count >= 21, "only {count} requests were asked");
 }
 
 #[test]
@@ -76,13 +76,13 @@ fn a_newer_key_gets_the_newer_form() {
     }
     let node = Node::start();
     let request = r#"{"id":"labelled","cmd":"sleep 100","mem":16,"cpus":0.1,"ports":[0],"labels":{"a":"b"},"maxLaunchDelaySeconds":7}"#;
-    let answer = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
-    assert_eq!(answer["labels"]["a"], "b");
-    assert_eq!(answer["maxLaunchDelaySeconds"], 7);
-    assert!(answer.get("ports").is_none() && answer.get("portDefinitions").is_some(), "{answer}");
+    let response = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
+    assert_eq!(response["labels"]["a"], "b");
+    assert_eq!(response["maxLaunchDelaySeconds"], 7);
+    assert!(response.get("ports").is_none() && response.get("portDefinitions").is_some(), "{response}");
     // Typed clients write every key that they know, and need the form that has all of these keys.
     let request =
         r#"{"id":"typed","cmd":"sleep 100","mem":16,"cpus":0.1,"ports":null,"uris":null}"#;
-    let answer = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
-    assert!(answer["deployments"][0]["id"].is_string() && answer["tasks"].is_array(), "{answer}");
+    let response = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
+    assert!(response["deployments"][0]["id"].is_string() && response["tasks"].is_array(), "{response}");
 }

@@ -29,16 +29,16 @@ fn a_group_deploys_in_order_and_rolls_back() {
             { "id": "web", "dependencies": ["../db"], "apps": [app("front"), app("./back")] },
             { "id": "db", "apps": [app("store")] },
         ] });
-    let answer = node.api("POST", "/v2/groups", Some(&shop.to_string())).expect(201);
-    assert!(answer.header("location").is_some_and(|l| l.ends_with("/v2/groups/shop")));
+    let response = node.api("POST", "/v2/groups", Some(&shop.to_string())).expect(201);
+    assert!(response.header("location").is_some_and(|l| l.ends_with("/v2/groups/shop")));
     node.deployed();
-    let first = answer.json()["version"].clone();
+    let first = response.json()["version"].clone();
     let store = started(&node, "shop/db/store");
     for id in ["shop/web/front", "shop/web/back"] {
         // Equal only if both started in the same millisecond.
         assert!(started(&node, id) >= store, "{id} began before what it depends on");
     }
-    let kept = node.running("shop/db/store", 1)[0]["id"].clone();
+    let unchanged = node.running("shop/db/store", 1)[0]["id"].clone();
 
     put(&node, "/v2/groups/shop/web", &json!({ "scaleBy": 2 }));
     node.deployed();
@@ -57,7 +57,7 @@ fn a_group_deploys_in_order_and_rolls_back() {
     node.deployed();
     assert_eq!(node.running("shop/web/front", 1).len(), 1);
     assert_eq!(node.running("shop/web/back", 1).len(), 1);
-    assert_eq!(node.running("shop/db/store", 1)[0]["id"], kept, "what did not change went on");
+    assert_eq!(node.running("shop/db/store", 1)[0]["id"], unchanged, "what did not change went on");
 
     node.api("DELETE", "/v2/groups/shop", None).expect(200);
     node.deployed();

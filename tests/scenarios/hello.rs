@@ -33,7 +33,7 @@ fn hello_runs_under_two_mebibytes_and_is_restarted() {
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/hello.json"));
     node.api("POST", "/v2/apps", Some(&hello.expect("the example exists"))).expect(201);
     let first = node.running("hello", 1).remove(0);
-    let began = Instant::now();
+    let started = Instant::now();
     let pids = bramble_tests::cgroup_processes(&node.cgroup_parent);
     let limits: Vec<_> = pids.iter().filter_map(|pid| memory_limit(*pid)).collect();
     assert!(!limits.is_empty() && limits.iter().all(|limit| *limit == 2 << 20), "{limits:?}");
@@ -43,7 +43,7 @@ fn hello_runs_under_two_mebibytes_and_is_restarted() {
     let second = eventually("the next run of hello", || {
         node.tasks("hello").into_iter().find(|task| task["id"] != first["id"])
     });
-    assert!(began.elapsed().as_secs() >= 25, "it ended too early: {second}");
+    assert!(started.elapsed().as_secs() >= 25, "it ended too early: {second}");
     let (first, second) = (first["id"].as_str().expect("id"), second["id"].as_str().expect("id"));
     assert!(first.ends_with("._app.1") && second.ends_with("._app.2"), "{first} {second}");
     assert!(node.get("/v2/apps/hello")["app"].get("lastTaskFailure").is_none());

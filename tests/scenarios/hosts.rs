@@ -39,8 +39,8 @@ fn running_tasks_get_the_dns_servers_that_dhcp_delivers_later() {
     std::fs::write(resolv_conf, "nameserver 192.0.2.53\n").expect("it is rewritten");
     for app in ["command", "container"] {
         eventually(&format!("the new server in {app}"), || {
-            let seen = node.bramble(&["exec", app, "--", "cat", "/etc/resolv.conf"]).stdout;
-            (seen == b"nameserver 192.0.2.53\n").then_some(())
+            let contents = node.bramble(&["exec", app, "--", "cat", "/etc/resolv.conf"]).stdout;
+            (contents == b"nameserver 192.0.2.53\n").then_some(())
         });
     }
 }
@@ -58,8 +58,8 @@ fn a_join_name_is_resolved_in_the_background() {
     node.spawn_with(&["--join", "first.lan:7443"]);
     eventually("a member that runs although the name is unknown", || {
         assert!(node.is_up(), "{}", node.log());
-        let leads = node.try_api("GET", "/v2/leader", None)?.status == 200;
-        (leads && node.log().contains("lists no DNS server")).then_some(())
+        let has_leader = node.try_api("GET", "/v2/leader", None)?.status == 200;
+        (has_leader && node.log().contains("lists no DNS server")).then_some(())
     });
     let status = || node.bramble(&["--url", "http://first.lan:8080", "status"]);
     assert!(text(&status().stderr).contains("cannot resolve first.lan"), "{:?}", status());

@@ -32,8 +32,8 @@ fn a_loaded_web_server_responds_on_its_host_port() {
         let port = task["ports"][0].as_u64().expect("a host port");
         assert!((31_000..=32_000).contains(&port), "{port}");
         eventually("the page", || {
-            let page = fetch(&node, &format!("http://localhost:{port}/"))?;
-            (page == "it answers\n").then_some(())
+            let body = fetch(&node, &format!("http://localhost:{port}/"))?;
+            (body == "it answers\n").then_some(())
         });
         addresses.push(task["ipAddresses"][0]["ipAddress"].as_str().expect("an ip").to_string());
     }
@@ -109,9 +109,9 @@ fn image_settings_apply_as_in_docker() {
     node.load(&image);
     let container = json!({"type": "DOCKER", "docker": {"image": "settings:1"}});
     let with_args = json!({"id": "args", "args": ["one", "two"], "env": {"FROM_APP": "app"}, "cpus": 0.1, "mem": 16, "container": container});
-    let plain = json!({"id": "plain", "cpus": 0.1, "mem": 16, "container": container});
+    let defaults = json!({"id": "plain", "cpus": 0.1, "mem": 16, "container": container});
     for (id, app, first_line) in
-        [("args", with_args, "one two image app"), ("plain", plain, "default image")]
+        [("args", with_args, "one two image app"), ("plain", defaults, "default image")]
     {
         node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
         node.running(id, 1);
@@ -142,8 +142,8 @@ fn an_images_own_health_check_is_shown() {
     let task = node.running("checked", 1).remove(0)["id"].clone();
     let alive = |want: bool| {
         eventually(&format!("alive: {want}"), || {
-            let told = node.tasks("checked")[0]["healthCheckResults"][0]["alive"].clone();
-            (told == want).then_some(())
+            let reported = node.tasks("checked")[0]["healthCheckResults"][0]["alive"].clone();
+            (reported == want).then_some(())
         });
     };
     alive(true);
@@ -176,9 +176,9 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     for file in [half, lying, text] {
         let output = node.bramble(&["load", &file.display().to_string()]);
         assert_eq!(output.status.code(), Some(1), "{}", file.display());
-        let said = String::from_utf8_lossy(&output.stderr).to_string();
-        assert!(said.starts_with("bramble: ") && said.len() > 20, "{said}");
-        assert_eq!(count(), before, "{} left something: {said}", file.display());
+        let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+        assert!(stderr.starts_with("bramble: ") && stderr.len() > 20, "{stderr}");
+        assert_eq!(count(), before, "{} left something: {stderr}", file.display());
     }
 }
 
@@ -208,6 +208,6 @@ fn an_image_that_does_not_exist_is_named_as_the_reason() {
     let output =
         node.bramble_with_input(&["deploy", "-", "--wait", "--timeout", "60"], app.as_bytes());
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stderr).to_string();
-    assert!(said.contains("localhost:1/no/such:thing"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+    assert!(stderr.contains("localhost:1/no/such:thing"), "{stderr}");
 }

@@ -24,8 +24,8 @@ fn load_into(node: &Node, image: &BusyboxImage, agent: &str) {
     curl.args(["-sS", "-m", "120", "-H", "Content-Type: application/x-tar"]);
     let output = curl.args(["-X", "POST", "-T"]).arg(&archive).arg(&url).output();
     let output = output.expect("curl runs");
-    let said = String::from_utf8_lossy(&output.stdout).to_string();
-    assert!(output.status.success() && said.contains(&image.name), "{said} {output:?}");
+    let stdout = String::from_utf8_lossy(&output.stdout).to_string();
+    assert!(output.status.success() && stdout.contains(&image.name), "{stdout} {output:?}");
 }
 
 /// Names of the agents that have an image.
@@ -42,7 +42,7 @@ fn holders(node: &Node, image: &str) -> Vec<String> {
     let of_image = listed.filter(|i| i["reference"].as_str().is_some_and(|r| r.ends_with(image)));
     let mut found: Vec<String> = of_image
         .flat_map(|i| i["agents"].as_array().expect("agents").clone())
-        .filter_map(|id| names.iter().find(|(known, _)| id == *known).map(|(_, n)| n.clone()))
+        .filter_map(|id| names.iter().find(|(agent_id, _)| id == *agent_id).map(|(_, n)| n.clone()))
         .collect();
     found.sort();
     found

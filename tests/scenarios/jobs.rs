@@ -35,7 +35,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     }
     let node = Node::start();
     node.load(&BusyboxImage::new("tool", &["echo", "the image's own"]));
-    let run = |words: &[&str]| said(&node.bramble(&[&["run"], words].concat()));
+    let run = |args: &[&str]| said(&node.bramble(&[&["run"], args].concat()));
     let script = "echo out; echo err >&2; echo $WORD; exit 7";
     let (code, out, err) = run(&["--rm", "-e", "WORD=hello", "tool", "--", "sh", "-c", script]);
     assert_eq!((code, out.as_str(), err.as_str()), (Some(7), "out\nhello\n", "err\n"));
@@ -76,8 +76,8 @@ fn jobs_are_listed_and_run_from_the_cli() {
             "schedule": "0 3 1 1 *", "scheduleTimeZone": "Europe/Berlin"},
     ]);
     std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("it is written");
-    let made = succeed(node.command(&["deploy", &file.display().to_string()]));
-    assert_eq!(made, "job backup\njob report\n");
+    let created = succeed(node.command(&["deploy", &file.display().to_string()]));
+    assert_eq!(created, "job backup\njob report\n");
     let list = succeed(node.command(&["jobs"]));
     assert!(list.contains("0 3 1 1 *") && list.contains("after backup"), "{list}");
     assert_eq!(succeed(node.command(&["job", "run", "backup"])), "saved backup all\n");
@@ -93,11 +93,11 @@ fn jobs_are_listed_and_run_from_the_cli() {
     assert_eq!(none.lines().count(), 1, "{none}");
 
     std::fs::write(&file, r#"{"name":"bad","command":"true","schedule":"0 0 30 2 *"}"#).unwrap();
-    let refused = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
-    assert!(refused.contains("never matches"), "{refused}");
+    let error = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
+    assert!(error.contains("never matches"), "{error}");
     succeed(node.command(&["job", "rm", "report"]));
-    let gone = said(&node.bramble(&["job", "run", "report"]));
-    assert!(gone.0 == Some(1) && gone.2.contains("'report' not found"), "{gone:?}");
+    let missing = said(&node.bramble(&["job", "run", "report"]));
+    assert!(missing.0 == Some(1) && missing.2.contains("'report' not found"), "{missing:?}");
 
     // A failed run raises an alert.
     put(&node, "broken", &json!({"command": "exit 3", "retries": 0}));
@@ -114,13 +114,13 @@ fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
     let node = Node::start();
     put(&node, "huge", &json!({"command": "true", "cpus": 640}));
     succeed(node.command(&["job", "run", "-d", "huge"]));
-    let told = succeed(node.command(&["job", "history", "huge"]));
-    assert!(told.contains("no node can run it") && told.contains("cpus"), "{told}");
+    let history = succeed(node.command(&["job", "history", "huge"]));
+    assert!(history.contains("no node can run it") && history.contains("cpus"), "{history}");
     let env = json!([{"name": "KEY", "value": {"secret": "none"}}]);
     put(&node, "secret", &json!({"command": "true", "environmentVariables": env}));
     succeed(node.command(&["job", "run", "-d", "secret"]));
-    let told = succeed(node.command(&["why", "secret"]));
-    assert!(told.contains("waiting for the missing secret none"), "{told}");
+    let history = succeed(node.command(&["why", "secret"]));
+    assert!(history.contains("waiting for the missing secret none"), "{history}");
     succeed(node.command(&["job", "rm", "secret"]));
     let why = succeed(node.command(&["why", "huge"]));
     assert!(
@@ -173,16 +173,16 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     ]));
     assert!(code == Some(1) && err.contains("/shedule: a job has no such field"), "{err}");
     let volumes = json!([{"hostPath": "/srv", "containerPath": "/srv", "readOnly": true}]);
-    let stays = json!([{"containerPath": "data", "persistent": {"size": 1}}]);
-    for (field, value, told) in [
+    let persistent_volumes = json!([{"containerPath": "data", "persistent": {"size": 1}}]);
+    for (field, value, expected) in [
         ("parents", json!(["nobody"]), "unknown job nobody"),
         ("parents", json!(["good", "bad"]), "a dependency cycle"),
         ("container", json!({"image": "tool", "volumes": volumes}), "volumes(0)/readOnly"),
-        ("container", json!({"image": "tool", "volumes": stays}), "cannot have persistent volumes"),
+        ("container", json!({"image": "tool", "volumes": persistent_volumes}), "cannot have persistent volumes"),
     ] {
         let bad = json!({"name": "bad", "command": "true", field: value});
         let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, bad]));
-        assert!(code == Some(1) && err.contains(told), "{err}");
+        assert!(code == Some(1) && err.contains(expected), "{err}");
     }
     node.api("GET", "/v1/bramble/jobs/good", None).expect(404);
     // Without the check, this job would run outside its container.
@@ -196,16 +196,16 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     // Redeploying a schedule without a start time does not restart it.
     let hourly = json!({"name": "hourly", "command": "true", "schedule": "R5//PT1H"});
     assert_eq!(deploy(&hourly).0, Some(0));
-    let begun = eventually("its first run", || {
+    let after_first_run = eventually("its first run", || {
         let job = job(&node, "hourly");
         (job["successes"] == 1).then_some(job)
     });
     assert_eq!(deploy(&hourly).0, Some(0));
-    assert_eq!(job(&node, "hourly"), begun);
-    let words = json!({"command": "printf", "shell": false, "arguments": ["none"]});
-    put(&node, "words", &words);
-    let told = succeed(node.command(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
-    assert_eq!(told, "[a b][][$HOME]");
+    assert_eq!(job(&node, "hourly"), after_first_run);
+    let with_args = json!({"command": "printf", "shell": false, "arguments": ["none"]});
+    put(&node, "words", &with_args);
+    let expected = succeed(node.command(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
+    assert_eq!(expected, "[a b][][$HOME]");
     put(&node, "line", &json!({"command": "echo\n", "arguments": ["true"]}));
     assert_eq!(succeed(node.command(&["job", "run", "line"])), "true\n");
 }
@@ -258,10 +258,10 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
         }));
     }
     let starts = |task: &str| {
-        let began = |line: &&str| line.contains(task) && line.contains("TASK_RUNNING");
-        log().lines().filter(began).count()
+        let is_start = |line: &&str| line.contains(task) && line.contains("TASK_RUNNING");
+        log().lines().filter(is_start).count()
     };
-    let end = |task: &str| {
+    let terminate = |task: &str| {
         // The first process of a container ignores the signal until it has set its trap.
         let sleeps = |pid: &i32| {
             std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n")
@@ -276,18 +276,18 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
     };
     assert_eq!((starts(&tasks[0]), starts(&tasks[1])), (1, 1), "{}", log());
     first.stop(Signal::SIGKILL);
-    tasks.iter().for_each(|task| end(task));
+    tasks.iter().for_each(|task| terminate(task));
     // The failed run is retried as often as its job allows.
     eventually("another try", || (starts(&tasks[1]) == 2).then_some(()));
-    end(&tasks[1]);
+    terminate(&tasks[1]);
     throughout(Duration::from_secs(6), "no further start", || {
         (starts(&tasks[0]), starts(&tasks[1])) == (1, 2)
     });
     first.up();
-    let ended = |name: &str| {
+    let wait_for_exit = |name: &str| {
         eventually("its end", || Some(job_of(&first, name)).filter(|run| run["ended"].is_string()))
     };
-    let (good, bad) = (ended("good"), ended("bad"));
+    let (good, bad) = (wait_for_exit("good"), wait_for_exit("bad"));
     assert_eq!((&good["state"], &good["tries"]), (&json!("succeeded"), &json!(1)), "{good}");
     assert_eq!((&bad["state"], &bad["exitCode"]), (&json!("failed"), &json!(3)), "{bad}");
     assert_eq!(bad["tries"], 2, "{bad}");
@@ -308,10 +308,10 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
         "epsilon": "PT30M", "container": {}});
     node.api("POST", "/v1/scheduler/iso8601", Some(&past.to_string())).expect(204);
     eventually("its run", || (job(&node, "old")["successes"] == 1).then_some(()));
-    let shown = node.succeeds(&["job", "show", "old"]);
+    let definition = node.succeeds(&["job", "show", "old"]);
     assert!(
-        node.bramble_with_input(&["deploy", "-"], shown.as_bytes()).status.success(),
-        "{shown}"
+        node.bramble_with_input(&["deploy", "-"], definition.as_bytes()).status.success(),
+        "{definition}"
     );
     assert_eq!(job(&node, "old")["runs"].as_array().map(Vec::len), Some(1));
 
@@ -332,7 +332,7 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
         let (code, _, error) = said(&node.bramble(&[command, "slow"]));
         assert!(code == Some(1) && error.contains("slow is a job"), "{command}: {error}");
     }
-    for (file, named) in [
+    for (file, expected) in [
         (json!({"id": "t", "run": {"cmd": "true"}}), "Metronome"),
         (
             json!({"name": "never", "command": "true", "schedule": "R0//P1D"}),
@@ -342,7 +342,7 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
     ] {
         let (_, _, error) =
             said(&node.bramble_with_input(&["deploy", "-"], file.to_string().as_bytes()));
-        assert!(error.contains(named), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
     assert!(node.api("GET", "/v1/jobs", None).expect(404).json().to_string().contains("Metronome"));
     node.api("POST", "/v1/scheduler/iso8601", Some(r#"{"name": "..", "command": "true"}"#))

@@ -78,8 +78,8 @@ fn masters_of_one_machine_know_each_other_without_multicast() {
     send(node.pid(), nix::sys::signal::Signal::SIGKILL);
     eventually("another leader", || {
         let masters = see("/v1/bramble/masters")?;
-        let leads = |master: &&Value| master["leader"] == true && master["name"] != node.name;
-        masters.as_array()?.iter().find(leads).map(drop)
+        let is_other_leader = |master: &&Value| master["leader"] == true && master["name"] != node.name;
+        masters.as_array()?.iter().find(is_other_leader).map(drop)
     });
     for other in &mut others {
         send(other.id() as i32, nix::sys::signal::Signal::SIGTERM);
@@ -104,13 +104,13 @@ fn a_node_that_cannot_run_is_not_admitted_first() {
     command.arg("--data-dir").arg(node.root().join("lodger"));
     command.args(["--quic", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
     let output = command.output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("holds tasks of another node") && said.contains("--run-dir"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("holds tasks of another node") && stderr.contains("--run-dir"), "{stderr}");
     let agents = node.get("/v1/bramble/status")["agents"].as_array().cloned().unwrap_or_default();
     assert!(agents.iter().all(|agent| agent["name"] != "lodger"), "{agents:?}");
-    let told = String::from_utf8(node.bramble(&["agents"]).stdout).expect("text");
-    assert!(!told.contains("lodger"), "{told}");
+    let listing = String::from_utf8(node.bramble(&["agents"]).stdout).expect("text");
+    assert!(!listing.contains("lodger"), "{listing}");
     assert!(!node.root().join("lodger/identity/node.crt").exists());
     assert!(lodging.join("tasks/web.1").exists());
 }
@@ -162,17 +162,17 @@ fn join_without_a_token_does_not_bootstrap_a_cluster() {
         return;
     }
     let node = Node::builder().prepare();
-    for (arguments, wanted) in [
+    for (arguments, expected) in [
         (&["--join", "127.0.0.1:7443"][..], &["--join 127.0.0.1:7443 requires --token"][..]),
         (&["--token", ""], &["token (flag) is empty", "--token"]),
     ] {
         let output = node.up_command().args(arguments).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        for word in wanted.iter().chain([&"`bramble token`"]) {
-            assert!(said.contains(word), "{word:?} is missing: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        for fragment in expected.iter().chain([&"`bramble token`"]) {
+            assert!(stderr.contains(fragment), "{fragment:?} is missing: {stderr}");
         }
-        let begun = ["identity/node.crt", "master"];
-        assert_eq!(begun.map(|name| node.data_dir().join(name).exists()), [false; 2]);
+        let state_files = ["identity/node.crt", "master"];
+        assert_eq!(state_files.map(|name| node.data_dir().join(name).exists()), [false; 2]);
     }
 }

@@ -52,8 +52,8 @@ fn a_large_definition_must_request_memory_for_its_copies() {
         json!({"id": "big", "cmd": "true", "mem": mem, "instances": 0, "labels": labels})
             .to_string()
     };
-    let refused = node.api("POST", "/v2/apps", Some(&app(1)));
-    assert!(refused.json().to_string().contains("mem must be at least 16"), "{refused:?}");
+    let response = node.api("POST", "/v2/apps", Some(&app(1)));
+    assert!(response.json().to_string().contains("mem must be at least 16"), "{response:?}");
     node.api("POST", "/v2/apps", Some(&app(16))).expect(201);
     node.api("PUT", "/v2/apps/big?force=true", Some(r#"{"mem": 1}"#)).expect(422);
 }
@@ -85,7 +85,7 @@ fn control_characters_reach_neither_terminals_nor_the_log() {
         "jobs",
         "certificates",
     ];
-    let printed = commands.map(|words| node.succeeds(&words.split(' ').collect::<Vec<_>>()));
+    let printed = commands.map(|command_line| node.succeeds(&command_line.split(' ').collect::<Vec<_>>()));
     for text in printed.iter().chain([&node.log()]) {
         assert!(!text.contains(['\u{1b}', '\u{9b}']) && !text.contains("\nforged"), "{text:?}");
     }

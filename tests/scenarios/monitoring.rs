@@ -29,29 +29,29 @@ fn alerts_are_delivered_to_the_webhook() {
     // Plain HTTP must also work on a host without a trust store.
     let node = node.env("SSL_CERT_DIR", "/nonexistent".as_ref());
     let node = node.env("SSL_CERT_FILE", "/dev/null".as_ref()).start();
-    let told = node.root().join("told");
+    let received = node.root().join("told");
     let mut receiver = Server::command(&node, "python3");
-    receiver.args(["-c", RECEIVER]).arg(&told);
+    receiver.args(["-c", RECEIVER]).arg(&received);
     let receiver =
         Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
     let big = r#"{"id": "/big", "cmd": "true", "cpus": 9999, "mem": 16}"#;
     node.api("POST", "/v2/apps", Some(big)).expect(201);
     // The machine may have problems of its own, such as a full disk.
-    let news: Value = eventually("news of the app", || {
-        let text = std::fs::read_to_string(&told).ok()?;
+    let payload: Value = eventually("news of the app", || {
+        let text = std::fs::read_to_string(&received).ok()?;
         let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let of_app =
             |problem: &Value| problem["kind"] == "app-waits" && problem["subject"] == "/big";
         let mut all = all
-            .filter(|news| news["problems"].as_array().is_some_and(|all| all.iter().any(of_app)));
+            .filter(|payload| payload["problems"].as_array().is_some_and(|all| all.iter().any(of_app)));
         all.next()
     });
-    assert!(news["text"].as_str().is_some_and(|text| text.contains("bramble why big")), "{news}");
+    assert!(payload["text"].as_str().is_some_and(|text| text.contains("bramble why big")), "{payload}");
     let job = r#"{"command": "exit 1", "retries": 0}"#;
     node.api("PUT", "/v1/bramble/jobs/broken", Some(job)).expect(200);
     node.api("POST", "/v1/bramble/jobs/broken/runs", None).expect(201);
     eventually("news of the job", || {
-        let text = std::fs::read_to_string(&told).ok()?;
+        let text = std::fs::read_to_string(&received).ok()?;
         text.contains("broken: the last run of this job failed").then_some(())
     });
     // The URL may contain a key, so it must not be logged.
@@ -107,7 +107,7 @@ fn commands_show_events_and_resource_usage() {
     let script = node.root().join("completion");
     std::fs::write(&script, succeed(node.command(&["completion", "bash"]))).expect("it is written");
     let mut bash = Command::new("bash");
-    let ask = "COMP_WORDS=(bramble dep); COMP_CWORD=1; _bramble bramble dep bramble; echo ${COMPREPLY[@]}";
-    bash.arg("-c").arg(format!("source {}; {ask}", script.display()));
+    let completion_script = "COMP_WORDS=(bramble dep); COMP_CWORD=1; _bramble bramble dep bramble; echo ${COMPREPLY[@]}";
+    bash.arg("-c").arg(format!("source {}; {completion_script}", script.display()));
     assert_eq!(succeed(bash).trim(), "deploy deployments");
 }

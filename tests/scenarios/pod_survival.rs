@@ -42,12 +42,12 @@ fn started(node: &Node) -> Vec<String> {
 /// The executor of one container, found by the directory in its command line.
 fn executor_of(node: &Node, container: &str) -> i32 {
     let directory = node.run_dir().join("tasks").join(container).display().to_string();
-    let named = |pid: &i32| {
+    let matches_task = |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&line).contains(&directory)
     };
     let executors = bramble_tests::children_named("executor");
-    executors.into_iter().find(named).expect("it has an executor")
+    executors.into_iter().find(matches_task).expect("it has an executor")
 }
 
 fn network_of(pid: i32) -> Option<std::path::PathBuf> {

@@ -50,17 +50,17 @@ fn stable(node: &Node, id: &str, not: &str) -> Value {
     eventually(&format!("pod {id} stands\n{}", node.log()), || {
         last = status(node, id);
         let instance = last["instances"].as_array()?.first()?.clone();
-        let alone = last["instances"].as_array()?.len() == 1;
-        (last["status"] == "STABLE" && alone && instance["id"] != not).then_some(instance)
+        let is_single = last["instances"].as_array()?.len() == 1;
+        (last["status"] == "STABLE" && is_single && instance["id"] != not).then_some(instance)
     })
 }
 
-/// The output of a container, when it contains `words`.
-fn printed(node: &Node, container: &str, words: &str) -> String {
-    eventually(&format!("{words:?} from {container}"), || {
+/// The output of a container, when it contains `expected`.
+fn printed(node: &Node, container: &str, expected: &str) -> String {
+    eventually(&format!("{expected:?} from {container}"), || {
         let output = node.bramble(&["logs", container]);
         let text = String::from_utf8_lossy(&output.stdout).to_string();
-        text.contains(words).then_some(text)
+        text.contains(expected).then_some(text)
     })
 }
 
@@ -79,20 +79,20 @@ fn containers_share_a_network_and_a_directory() {
     }
     let node = Node::start();
     node.load(&BusyboxImage::new("pods-side", &["/bin/sleep", "1000"]));
-    let made = node.api("POST", "/v2/pods", Some(&pair("one").to_string())).expect(201);
-    assert!(made.header("marathon-deployment-id").is_some());
+    let created = node.api("POST", "/v2/pods", Some(&pair("one").to_string())).expect(201);
+    assert!(created.header("marathon-deployment-id").is_some());
     let first = stable(&node, "pair", "");
     assert_eq!(first["containers"][0]["status"], "TASK_RUNNING", "{first}");
     assert_eq!(first["containers"][0]["conditions"][0]["value"], "true", "{first}");
     // The page came over localhost and from the shared directory, and the container knows its own
     // id.
-    let said = printed(&node, "pair/side", "as side");
-    assert_eq!(said.matches("one").count(), 2, "{said}");
+    let output = printed(&node, "pair/side", "as side");
+    assert_eq!(output.matches("one").count(), 2, "{output}");
     let port = &first["containers"][0]["endpoints"][0]["allocatedHostPort"];
     assert!(port.as_u64().is_some_and(|port| port > 0), "{first}");
     let ip = first["networks"][0]["addresses"][0].as_str().expect("an address of its own");
-    let page = eventually("the pod's address answers", || fetched(&node, &format!("{ip}:8080")));
-    assert_eq!(page, "one\n");
+    let body = eventually("the pod's address answers", || fetched(&node, &format!("{ip}:8080")));
+    assert_eq!(body, "one\n");
     let inside =
         node.bramble(&["exec", "pair/side", "--", "sh", "-c", "echo $COLOUR; echo x > /see/x"]);
     assert_eq!(String::from_utf8_lossy(&inside.stdout), "blue\n");
@@ -102,8 +102,8 @@ fn containers_share_a_network_and_a_directory() {
 
     // An instance that is killed is replaced by another one, with an empty directory of its own.
     let id = first["id"].as_str().expect("an id");
-    let ended = node.api("DELETE", &format!("/v2/pods/pair::instances/{id}"), None).expect(200);
-    assert_eq!(ended.json()["instanceId"], id);
+    let deleted = node.api("DELETE", &format!("/v2/pods/pair::instances/{id}"), None).expect(200);
+    assert_eq!(deleted.json()["instanceId"], id);
     let second = stable(&node, "pair", id);
     assert_ne!(second["id"], first["id"]);
 
@@ -116,8 +116,8 @@ fn containers_share_a_network_and_a_directory() {
 
     node.api("DELETE", "/v2/pods/pair?force=true", None).expect(202);
     eventually("the pod is gone", || {
-        let answer = node.try_api("GET", "/v2/pods/pair::status", None)?;
-        (answer.status == 404).then_some(())
+        let response = node.try_api("GET", "/v2/pods/pair::status", None)?;
+        (response.status == 404).then_some(())
     });
     node.wait_clean();
 }
@@ -140,9 +140,9 @@ fn one_failed_container_stops_the_pod() {
     let file = node.root().join("pod.json");
     std::fs::write(&file, pod.to_string()).expect("a file can be written");
     let output = node.bramble(&["deploy", "--wait", &file.display().to_string()]);
-    let told = String::from_utf8_lossy(&output.stderr).to_string();
+    let stderr = String::from_utf8_lossy(&output.stderr).to_string();
     assert!(!output.status.success(), "{output:?}");
-    assert!(told.contains("bad"), "{told}");
+    assert!(stderr.contains("bad"), "{stderr}");
     let broken = eventually("the failure is known", || {
         let status = status(&node, "broken");
         (!status["message"].is_null()).then_some(status)

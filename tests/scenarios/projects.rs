@@ -46,9 +46,9 @@ fn projects_in_directories_of_one_name_stay_apart_and_keep_orphans() {
     let papers = compose_file(&node, "papers", &[]);
     node.succeeds(&["deploy", &papers, "--wait"]);
     assert_eq!([data(&node, "photos/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
-    let mut named = node.command(&["deploy", &papers, "--wait"]);
-    named.env("COMPOSE_PROJECT_NAME", "test");
-    succeed(named);
+    let mut with_project_name = node.command(&["deploy", &papers, "--wait"]);
+    with_project_name.env("COMPOSE_PROJECT_NAME", "test");
+    succeed(with_project_name);
 
     let smaller = compose_file(&node, "photos", &["web"]);
     let deployed = node.bramble(&["deploy", &smaller, "--wait"]);

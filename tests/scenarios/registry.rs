@@ -16,11 +16,11 @@ fn can_run(test: &str) -> bool {
     can_run_containers(test) && has_registry_tools(test)
 }
 
-/// An image that prints `word` and keeps running.
-fn speaker(word: &str) -> BusyboxImage {
+/// An image that prints `message` and keeps running.
+fn speaker(message: &str) -> BusyboxImage {
     BusyboxImage::new(
-        &format!("speaker/{word}:1"),
-        &["sh", "-c", &format!("echo {word}; exec sleep 1000")],
+        &format!("speaker/{message}:1"),
+        &["sh", "-c", &format!("echo {message}; exec sleep 1000")],
     )
 }
 
@@ -40,36 +40,36 @@ fn deploy(node: &Node, id: &str, image: &str) -> Output {
     node.bramble_with_input(&["deploy", "-", "--wait", "--timeout", "60"], app.as_bytes())
 }
 
-/// Deploy an image and wait until its container has printed `word`.
-fn runs(node: &Node, id: &str, image: &str, word: &str) {
+/// Deploy an image and wait until its container has printed `message`.
+fn runs(node: &Node, id: &str, image: &str, message: &str) {
     let output = deploy(node, id, image);
     assert!(output.status.success(), "{image}: {}", String::from_utf8_lossy(&output.stderr));
-    says(node, id, word);
+    says(node, id, message);
 }
 
-fn says(node: &Node, id: &str, word: &str) {
+fn says(node: &Node, id: &str, message: &str) {
     node.running(id, 1);
-    let said = eventually("its output", || {
+    let stdout = eventually("its output", || {
         let output = node.bramble(&["logs", id]);
         let text = String::from_utf8_lossy(&output.stdout).trim().to_string();
         (!text.is_empty()).then_some(text)
     });
-    assert_eq!(said, word);
+    assert_eq!(stdout, message);
 }
 
 /// Deploy an image that cannot be fetched; returns the reason, which the client and the API must
 /// show.
 fn fails(node: &Node, id: &str, image: &str) -> String {
     let output = deploy(node, id, image);
-    let said = String::from_utf8_lossy(&output.stderr).to_string();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains(image), "the image is not named: {said}");
-    assert!(!said.contains(&format!("{image}: image {image}")), "it is named twice: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).to_string();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains(image), "the image is not named: {stderr}");
+    assert!(!stderr.contains(&format!("{image}: image {image}")), "it is named twice: {stderr}");
     let failure = node.get(&format!("/v2/apps/{id}"))["app"]["lastTaskFailure"].clone();
     let message = failure["message"].as_str().unwrap_or_default();
-    assert!(said.contains(message) && message.contains(image), "{failure} and {said}");
+    assert!(stderr.contains(message) && message.contains(image), "{failure} and {stderr}");
     node.api("DELETE", &format!("/v2/apps/{id}?force=true"), None).expect(200);
-    said
+    stderr
 }
 
 fn listed(node: &Node) -> String {
@@ -135,13 +135,13 @@ fn an_image_that_a_registry_lacks_is_named_with_the_reason() {
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     push(&node, &speaker("here"), &registry.image("speaker:1"), &[]);
     for (id, name) in [("repository", "nobody/made:this"), ("tag", "speaker:2")] {
-        let said = fails(&node, id, &registry.image(name));
-        assert!(said.contains("does not exist") && said.contains("404"), "{said}");
+        let error = fails(&node, id, &registry.image(name));
+        assert!(error.contains("does not exist") && error.contains("404"), "{error}");
     }
     // The format that Docker pushed before 2016, which is not supported any more.
     let ancient = registry.image("speaker:ancient");
     push(&node, &speaker("ancient"), &ancient, &["--format", "v2s1"]);
-    let said = fails(&node, "ancient", &ancient);
-    assert!(said.contains("schema 1"), "{said}");
+    let error = fails(&node, "ancient", &ancient);
+    assert!(error.contains("schema 1"), "{error}");
     assert!(!listed(&node).contains("localhost:5000"), "{}", listed(&node));
 }

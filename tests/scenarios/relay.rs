@@ -21,12 +21,12 @@ struct MasterAndAgent {
 
 impl MasterAndAgent {
     fn start() -> MasterAndAgent {
-        let (mut master, far) = (Node::builder().prepare(), Node::builder().prepare());
-        connect(&master, &far);
+        let (mut master, remote) = (Node::builder().prepare(), Node::builder().prepare());
+        connect(&master, &remote);
         master.up();
         let http = ["--http", "0.0.0.0:8080"];
-        let agent = Some(master.joined_by(&far, "far", "10.99.0.1:7443", &http));
-        MasterAndAgent { master, far, agent }
+        let agent = Some(master.joined_by(&remote, "far", "10.99.0.1:7443", &http));
+        MasterAndAgent { master, far: remote, agent }
     }
 
     /// Builds a CLI command that runs on the agent's host.
@@ -81,42 +81,42 @@ fn an_agent_proxies_the_cluster_api() {
         return;
     }
     let two = MasterAndAgent::start();
-    let far = &two.far;
-    assert_eq!(far.api("GET", "/ping", None).expect(200).body, "pong");
-    let mut curl = far.inside("curl");
+    let remote = &two.far;
+    assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
+    let mut curl = remote.inside("curl");
     curl.args(["-sN", "-H", "Accept: text/event-stream", "http://localhost:8080/v2/events"]);
     let (mut listening, events) = lines(&mut curl);
     until(&events, "event_stream_attached");
 
-    let made = far.api("POST", "/v2/apps", Some(&APP.replace('\n', " "))).expect(201);
-    assert_eq!(made.header("location"), Some("http://localhost:8080/v2/apps/there"));
-    assert_eq!(made.header("x-marathon-via"), Some("1.1 far:8080"));
-    let leader = made.header("x-marathon-leader").expect("a leader");
+    let created = remote.api("POST", "/v2/apps", Some(&APP.replace('\n', " "))).expect(201);
+    assert_eq!(created.header("location"), Some("http://localhost:8080/v2/apps/there"));
+    assert_eq!(created.header("x-marathon-via"), Some("1.1 far:8080"));
+    let leader = created.header("x-marathon-leader").expect("a leader");
     assert_eq!(leader, "http://10.99.0.1:8080");
-    assert_eq!(far.running("there", 1)[0]["host"], "10.99.0.2");
+    assert_eq!(remote.running("there", 1)[0]["host"], "10.99.0.2");
     until(&events, "deployment_success");
     listening.kill().expect("it runs");
     listening.wait().expect("it ends");
     // The node serves requests about itself locally.
-    let config = far.get("/config");
+    let config = remote.get("/config");
     assert_eq!(config["name"]["value"], "far");
 
     let (mut follow, log) = lines(&mut two.command(&["logs", "-f", "there"]));
     until(&log, "begun");
     follow.kill().expect("it runs");
     follow.wait().expect("it ends");
-    let said = two.succeeds(&["exec", "there", "--", "echo", "hello"]);
-    assert_eq!(String::from_utf8_lossy(&said.stdout), "hello\n");
+    let output = two.succeeds(&["exec", "there", "--", "echo", "hello"]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n");
     let failed = two.command(&["exec", "there", "--", "sh", "-c", "exit 7"]).output();
     assert_eq!(failed.expect("a verb runs").status.code(), Some(7));
 
-    let image = BusyboxImage::new("relayed:1", &["sleep", "1000"]).save(far.root());
+    let image = BusyboxImage::new("relayed:1", &["sleep", "1000"]).save(remote.root());
     two.succeeds(&["load", &image.display().to_string()]);
     let images = two.succeeds(&["images"]);
     assert!(String::from_utf8_lossy(&images.stdout).contains("relayed:1"));
     assert!(two.succeeds(&["token"]).stdout.starts_with(b"BRAMBLE-1-"));
-    far.api("DELETE", "/v2/apps/there", None).expect(200);
-    eventually("no task", || far.tasks("there").is_empty().then_some(()));
+    remote.api("DELETE", "/v2/apps/there", None).expect(200);
+    eventually("no task", || remote.tasks("there").is_empty().then_some(()));
 }
 
 #[test]
@@ -130,10 +130,10 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     let before = two.far.running("there", 1).remove(0);
 
     two.master.stop(Signal::SIGKILL);
-    let answer = two.far.api("GET", "/v2/tasks", None).expect(200);
-    assert_eq!(answer.header("x-bramble-stale"), Some("true"));
-    assert!(answer.header("warning").is_some_and(|w| w.starts_with("110 - ")), "{answer:?}");
-    let tasks = answer.json()["tasks"].as_array().cloned().expect("a list");
+    let response = two.far.api("GET", "/v2/tasks", None).expect(200);
+    assert_eq!(response.header("x-bramble-stale"), Some("true"));
+    assert!(response.header("warning").is_some_and(|w| w.starts_with("110 - ")), "{response:?}");
+    let tasks = response.json()["tasks"].as_array().cloned().expect("a list");
     assert_eq!(tasks.len(), 1);
     for key in ["id", "appId", "host", "slaveId", "state", "version", "ports"] {
         assert_eq!(tasks[0][key], before[key], "{key}");
@@ -145,10 +145,10 @@ fn a_disconnected_agent_reports_its_local_tasks() {
         ("POST", "/v2/apps", Some(app.as_str())),
         ("GET", "/v2/apps/other/tasks", None),
     ] {
-        let refused = two.far.api(method, path, body).expect(503);
-        let message = refused.json()["message"].as_str().unwrap_or_default().to_string();
+        let rejected = two.far.api(method, path, body).expect(503);
+        let message = rejected.json()["message"].as_str().unwrap_or_default().to_string();
         assert_eq!(message, "the only master known to this node is unreachable", "{method} {path}");
-        assert_eq!(refused.header("retry-after"), Some("1"));
+        assert_eq!(rejected.header("retry-after"), Some("1"));
     }
 
     let output = two.succeeds(&["ps"]);
@@ -156,22 +156,22 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     assert!(String::from_utf8_lossy(&output.stdout).contains(id), "{output:?}");
     let warned = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(warned.contains("showing only this node's tasks; this may be out of date"), "{warned}");
-    for verb in [&["logs", "there"][..], &["exec", "there", "--", "true"]] {
-        let output = two.command(verb).output().expect("a verb runs");
-        assert!(output.status.success(), "{verb:?}: {output:?}");
+    for args in [&["logs", "there"][..], &["exec", "there", "--", "true"]] {
+        let output = two.command(args).output().expect("a verb runs");
+        assert!(output.status.success(), "{args:?}: {output:?}");
     }
-    for verb in ["status", "apps"].map(|verb| [verb]) {
-        let output = two.command(&verb).output().expect("a verb runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("is unreachable"), "{verb:?}: {said}");
-        assert!(said.contains("`bramble ps` shows this node's local tasks"), "{verb:?}: {said}");
+    for args in ["status", "apps"].map(|args| [args]) {
+        let output = two.command(&args).output().expect("a verb runs");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains("is unreachable"), "{args:?}: {stderr}");
+        assert!(stderr.contains("`bramble ps` shows this node's local tasks"), "{args:?}: {stderr}");
     }
 
     two.master.up();
     eventually("a fresh answer", || {
-        let answer = two.far.api("GET", "/v2/tasks", None);
-        let fresh = answer.status == 200 && answer.header("x-bramble-stale").is_none();
-        (fresh && answer.json()["tasks"][0]["id"] == before["id"]).then_some(())
+        let response = two.far.api("GET", "/v2/tasks", None);
+        let fresh = response.status == 200 && response.header("x-bramble-stale").is_none();
+        (fresh && response.json()["tasks"][0]["id"] == before["id"]).then_some(())
     });
     two.far.api("DELETE", "/v2/apps/there", None).expect(200);
     eventually("no task", || two.far.tasks("there").is_empty().then_some(()));
@@ -190,19 +190,19 @@ fn a_follower_proxies_every_request_to_the_leader() {
     let mut second = builder.arg("--join").arg("10.99.0.1:7443").prepare();
     connect(&first, &second);
     second.up();
-    let made = second.api("POST", "/v2/apps", Some(HERE)).expect(201);
+    let created = second.api("POST", "/v2/apps", Some(HERE)).expect(201);
     let via = format!("1.1 {}:8080", second.name);
-    assert_eq!(made.header("x-marathon-via"), Some(via.as_str()));
-    assert_eq!(made.header("x-marathon-leader"), Some("http://10.99.0.1:8080"));
+    assert_eq!(created.header("x-marathon-via"), Some(via.as_str()));
+    assert_eq!(created.header("x-marathon-leader"), Some("http://10.99.0.1:8080"));
     // After one node has acknowledged a change, every node shows it at once.
     assert_eq!(first.get("/v2/apps/here")["app"]["id"], "/here");
     assert_eq!(second.get("/v2/apps/here")["app"]["id"], "/here");
     second.running("here", 1);
-    let said = second.bramble(&["exec", "here", "--", "echo", "hello"]);
-    assert_eq!(String::from_utf8_lossy(&said.stdout), "hello\n", "{said:?}");
+    let output = second.bramble(&["exec", "here", "--", "echo", "hello"]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n", "{output:?}");
     eventually("the second master's own copy", || {
-        let answer = second.api("GET", "/v1/bramble/agents", None).expect(200).json();
-        let agents = answer.as_array().cloned().unwrap_or_default();
+        let response = second.api("GET", "/v1/bramble/agents", None).expect(200).json();
+        let agents = response.as_array().cloned().unwrap_or_default();
         (agents.iter().filter(|agent| agent["connected"] == true).count() == 2).then_some(())
     });
 
@@ -210,16 +210,16 @@ fn a_follower_proxies_every_request_to_the_leader() {
     let list = second.api("GET", "/v2/apps", None).expect(200);
     assert_eq!(list.header("x-bramble-stale"), Some("true"), "{list:?}");
     assert_eq!(list.json()["apps"][0]["id"], "/here");
-    let refused = eventually("a refusal", || {
-        let answer = second.api("DELETE", "/v2/apps/here", None);
-        (answer.status == 503).then_some(answer)
+    let rejected = eventually("a refusal", || {
+        let response = second.api("DELETE", "/v2/apps/here", None);
+        (response.status == 503).then_some(response)
     });
-    let message = refused.json()["message"].as_str().unwrap_or_default().to_string();
+    let message = rejected.json()["message"].as_str().unwrap_or_default().to_string();
     assert_eq!(message, "no leader: 1 of 2 masters is reachable");
     first.up();
     eventually("a leader again", || {
-        let answer = second.api("GET", "/v2/apps", None);
-        (answer.status == 200 && answer.header("x-bramble-stale").is_none()).then_some(())
+        let response = second.api("GET", "/v2/apps", None);
+        (response.status == 200 && response.header("x-bramble-stale").is_none()).then_some(())
     });
     second.api("DELETE", "/v2/apps/here", None).expect(200);
     eventually("no task", || second.tasks("here").is_empty().then_some(()));

@@ -65,8 +65,8 @@ fn data_outlives_tasks_crashes_and_versions() {
     let mut tasks = vec![first["id"].as_str().expect("an id").to_string()];
     let volume = node.data_dir().join("volumes").join(volume_id(&first));
     logged(&volume, &tasks);
-    let nobody = fs::metadata(&volume).expect("the volume").uid();
-    assert!(nobody != 0, "it belongs to the task's user");
+    let owner = fs::metadata(&volume).expect("the volume").uid();
+    assert!(owner != 0, "it belongs to the task's user");
 
     node.api("DELETE", &format!("/v2/apps/db/tasks/{}", tasks[0]), None).expect(200);
     tasks.push(next(&node, &tasks));
@@ -124,8 +124,8 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         assert!(listed().contains(state), "{state} in {}", listed());
     }
     let used = volume_id(&node.running("db", 1)[0]);
-    let kept = names.iter().find(|name| **name != used).expect("the other one").clone();
-    for (id, fine) in [(&used, false), (&kept, true), (&"old#data#7".to_string(), true)] {
+    let unused = names.iter().find(|name| **name != used).expect("the other one").clone();
+    for (id, fine) in [(&used, false), (&unused, true), (&"old#data#7".to_string(), true)] {
         let output = node.bramble(&["volume", "rm", id]);
         assert_eq!(output.status.success(), fine, "{output:?}");
     }
@@ -195,8 +195,8 @@ fn an_image_sees_its_volume_where_a_host_volume_points() {
     tasks.push(next(&node, &tasks));
     logged(&volumes(&node.data_dir())[0], &tasks);
     eventually("what the task says", || {
-        let said = node.bramble(&["logs", "db"]).stdout;
-        String::from_utf8_lossy(&said).contains(&tasks[0]).then_some(())
+        let stdout = node.bramble(&["logs", "db"]).stdout;
+        String::from_utf8_lossy(&stdout).contains(&tasks[0]).then_some(())
     });
 }
 
@@ -207,19 +207,19 @@ fn a_resident_instance_never_moves_to_another_agent() {
     }
     let node = Node::start();
     let token = String::from_utf8(node.bramble(&["token"]).stdout).expect("text");
-    let far = node.root().join("far");
+    let remote_dir = node.root().join("far");
     let mut command = node.inside(&bramble().display().to_string());
     command.args(["agent", "--name", "far", "--join", "127.0.0.1:7443", "--token", token.trim()]);
-    command.arg("--data-dir").arg(far.join("data")).arg("--run-dir").arg(far.join("run"));
+    command.arg("--data-dir").arg(remote_dir.join("data")).arg("--run-dir").arg(remote_dir.join("run"));
     command.arg("--cgroup-parent").arg(format!("{}/far", node.cgroup_parent));
     command.args(["--quic", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut agent = command.spawn().expect("an agent starts");
     node.until_connected("far", true);
-    let there = json!({"constraints": [["hostname", "LIKE", "far|x"]]});
-    node.api("POST", "/v2/apps", Some(&db(1, there))).expect(201);
+    let placement = json!({"constraints": [["hostname", "LIKE", "far|x"]]});
+    node.api("POST", "/v2/apps", Some(&db(1, placement))).expect(201);
     let first = next(&node, &[]);
-    let volume = volumes(&far.join("data"))[0].clone();
+    let volume = volumes(&remote_dir.join("data"))[0].clone();
     logged(&volume, std::slice::from_ref(&first));
     // The instance and its agent are stopped. Another agent is eligible, but must not get the
     // instance.

@@ -129,9 +129,9 @@ fn a_task_moves_when_its_agent_has_no_capacity() {
     let (id, _) = task(&node, "moves");
     node.api("PUT", "/v2/apps/moves", Some(r#"{"mem":120}"#)).expect(200);
     let why = eventually("a reason", || {
-        let said = node.bramble(&["why", "moves"]);
-        let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        said.contains("its agent has no capacity for the new size").then_some(said)
+        let output = node.bramble(&["why", "moves"]);
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        output.contains("its agent has no capacity for the new size").then_some(output)
     });
     assert!(why.contains("needs 120 MiB"), "{why}");
     assert_eq!(node.tasks("moves")[0]["id"], id.as_str(), "nothing is stopped for nothing");

@@ -22,22 +22,22 @@ fn capacity_stays_within_its_bounds() {
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":4,"upgradeStrategy":{"minimumHealthCapacity":0.5,"maximumOverCapacity":0.25}}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let old = versions(&node.running("web", 4));
-    let answer = node.api("PUT", "/v2/apps/web", Some(r#"{"env":{"A":"b"}}"#)).expect(200).json();
-    let version = answer["version"].as_str().expect("a version").to_string();
-    let (mut least, mut most) = (usize::MAX, 0);
+    let response = node.api("PUT", "/v2/apps/web", Some(r#"{"env":{"A":"b"}}"#)).expect(200).json();
+    let version = response["version"].as_str().expect("a version").to_string();
+    let (mut min_running, mut max_total) = (usize::MAX, 0);
     let tasks = eventually("only new tasks", || {
         let tasks = node.tasks("web");
-        least = least.min(running(&tasks));
-        most = most.max(tasks.len());
+        min_running = min_running.min(running(&tasks));
+        max_total = max_total.max(tasks.len());
         let new = tasks.iter().all(|t| t["version"] == version.as_str());
         (new && running(&tasks) == 4 && tasks.len() == 4).then_some(tasks)
     });
-    assert!(least >= 2 && most <= 5, "between {least} and {most} tasks");
+    assert!(min_running >= 2 && max_total <= 5, "between {min_running} and {max_total} tasks");
     assert!(versions(&tasks).is_disjoint(&old));
     node.deployed();
-    let known = node.get("/v2/apps/web/versions")["versions"].as_array().expect("versions").clone();
-    assert_eq!(known.len(), 2);
-    assert_eq!(known[0].as_str(), Some(version.as_str()));
+    let listed_versions = node.get("/v2/apps/web/versions")["versions"].as_array().expect("versions").clone();
+    assert_eq!(listed_versions.len(), 2);
+    assert_eq!(listed_versions[0].as_str(), Some(version.as_str()));
 }
 
 #[test]
@@ -84,8 +84,8 @@ fn a_rollout_resumes_after_the_master_is_killed() {
     node.api("POST", "/v2/apps", Some(&app.replace("sleep", "touch good; sleep"))).expect(201);
     let old = versions(&node.running("web", 3));
     // The one additional task is not healthy until the test says so: the deployment stops half way.
-    let answer = node.api("PUT", "/v2/apps/web", Some(r#"{"cmd":"sleep 10001"}"#)).expect(200);
-    let deployment = answer.json()["deploymentId"].clone();
+    let response = node.api("PUT", "/v2/apps/web", Some(r#"{"cmd":"sleep 10001"}"#)).expect(200);
+    let deployment = response.json()["deploymentId"].clone();
     node.running_amid("web", 4);
     node.stop(Signal::SIGKILL);
     node.up();

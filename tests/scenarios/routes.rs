@@ -92,19 +92,19 @@ fn requests_are_routed_to_their_app() {
     ] {
         eventually(&format!("{host}{path}"), || get(host, path, &[]).contains(want).then_some(()));
     }
-    let answer = get("shop.lan", "/", &[]);
+    let response = get("shop.lan", "/", &[]);
     for header in ["Host: shop.lan", "x-forwarded-for: 127.0.0.1", "x-forwarded-port: 80"] {
-        assert!(answer.to_lowercase().contains(&header.to_lowercase()), "{header}: {answer}");
+        assert!(response.to_lowercase().contains(&header.to_lowercase()), "{header}: {response}");
     }
 
     // Sessions are sticky.
     let cookie =
-        answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
+        response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
     let cookie = cookie.split(';').next().expect("its value").to_string();
     for _ in 0..10 {
-        let answer = get("shop.lan", "/", &["-b", &format!("{cookie}; own=1")]);
-        assert!(!answer.contains("set-cookie"), "{answer}");
-        assert!(answer.contains("own=1") && !answer.contains("mesosphere"), "{answer}");
+        let response = get("shop.lan", "/", &["-b", &format!("{cookie}; own=1")]);
+        assert!(!response.contains("set-cookie"), "{response}");
+        assert!(response.contains("own=1") && !response.contains("mesosphere"), "{response}");
     }
     assert!(get("shop.lan", "/api/away", &[]).to_lowercase().contains("location: /api"));
 
@@ -118,25 +118,25 @@ fn requests_are_routed_to_their_app() {
         ("none.lan", &[], "/none has no running instances"),
         ("none.lan", &["-H", "Accept: text/html"], "<h1>503 Service Unavailable</h1>"),
     ] {
-        let answer = get(host, "/x", more);
-        assert!(answer.contains(want), "{host} {more:?}: {answer}");
+        let response = get(host, "/x", more);
+        assert!(response.contains(want), "{host} {more:?}: {response}");
     }
 
     // HTTP/2 and large bodies work too.
-    let answer = get("shop.lan", "/", &["--http2-prior-knowledge"]);
-    assert!(answer.starts_with("HTTP/2 200") && answer.contains("shop GET /"), "{answer}");
+    let response = get("shop.lan", "/", &["--http2-prior-knowledge"]);
+    assert!(response.starts_with("HTTP/2 200") && response.contains("shop GET /"), "{response}");
     let big = node.root().join("big");
     std::fs::write(&big, vec![b'x'; 64 << 20]).expect("it is written");
     let data = format!("@{}", big.display());
     for more in
         [&["--data-binary", &data][..], &["--data-binary", &data, "--http2-prior-knowledge"]]
     {
-        let answer = get("shop.lan", "/up", more);
-        assert!(answer.contains(&format!("POST /up {}", 64 << 20)), "{answer}");
+        let response = get("shop.lan", "/up", more);
+        assert!(response.contains(&format!("POST /up {}", 64 << 20)), "{response}");
     }
     let long = format!("X-Long: {}", "x".repeat(100_000));
-    let answer = get("shop.lan", "/", &["-H", &long]);
-    assert!(answer.contains("431"), "{answer}");
+    let response = get("shop.lan", "/", &["-H", &long]);
+    assert!(response.contains("431"), "{response}");
 
     // TLS uses a certificate from the cluster's CA or from a secret.
     let ca = node.root().join("ca.pem");
@@ -147,14 +147,14 @@ fn requests_are_routed_to_their_app() {
         said(&node, &["--cacert", &ca, "--resolve", &to, &url])
     };
     for (host, want) in [("shop.lan", "shop GET /x"), ("safe.lan", "x-forwarded-proto: https")] {
-        let answer = safe(host, &ca).to_lowercase();
+        let response = safe(host, &ca).to_lowercase();
         assert!(
-            answer.starts_with("http/2 200") && answer.contains(&want.to_lowercase()),
-            "{answer}"
+            response.starts_with("http/2 200") && response.contains(&want.to_lowercase()),
+            "{response}"
         );
     }
-    let (key, own) = (node.root().join("key.pem"), node.root().join("own.pem"));
-    let made = node
+    let (key, cert_path) = (node.root().join("key.pem"), node.root().join("own.pem"));
+    let generated = node
         .inside("openssl")
         .args([
             "req",
@@ -168,17 +168,17 @@ fn requests_are_routed_to_their_app() {
             "9",
         ])
         .args(["-addext", "subjectAltName=DNS:own.lan", "-keyout"])
-        .args([&key, std::path::Path::new("-out"), &own])
+        .args([&key, std::path::Path::new("-out"), &cert_path])
         .output();
-    assert!(made.expect("openssl runs").status.success());
+    assert!(generated.expect("openssl runs").status.success());
     let both =
-        [&own, &key].map(|path| std::fs::read_to_string(path).expect("it is there")).concat();
+        [&cert_path, &key].map(|path| std::fs::read_to_string(path).expect("it is there")).concat();
     node.api("PUT", "/v1/bramble/secrets/own-tls", Some(&json!({ "value": both }).to_string()))
         .expect(201);
     let labels = json!({"HAPROXY_0_VHOST": "own.lan", "BRAMBLE_CERTIFICATE": "own-tls"});
     node.api("POST", "/v2/apps", Some(&app("/own", 1, &labels).to_string())).expect(201);
     eventually("a certificate of its own", || {
-        safe("own.lan", &own).contains("own GET /x").then_some(())
+        safe("own.lan", &cert_path).contains("own GET /x").then_some(())
     });
 
     // The task speaks another protocol from here on.
@@ -201,8 +201,8 @@ with socket.create_connection(("127.0.0.1", 80), 10) as client:
     assert!(log.contains(" GET shop.lan/x 200 ") && !log.contains("a=1"), "{log}");
 
     // A request that gets no response is retried on the other task.
-    let ends = get("shop.lan", "/end", &[]);
-    assert!(ends.contains("502") || ends.contains("503"), "{ends}");
+    let aborted = get("shop.lan", "/end", &[]);
+    assert!(aborted.contains("502") || aborted.contains("503"), "{aborted}");
 }
 
 #[test]

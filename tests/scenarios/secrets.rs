@@ -49,22 +49,22 @@ struct LeakDetector {
 
 impl LeakDetector {
     fn open(node: &Node) -> LeakDetector {
-        let said = tempfile::NamedTempFile::new().expect("a file can be made");
+        let capture = tempfile::NamedTempFile::new().expect("a file can be made");
         let mut curl = node.inside("curl");
         curl.args(["-sN", "-H", "Accept: text/event-stream"]);
         curl.arg("http://localhost:8080/v2/events?plan-format=heavy");
-        curl.stdout(said.reopen().expect("it opens again")).stderr(Stdio::null());
+        curl.stdout(capture.reopen().expect("it opens again")).stderr(Stdio::null());
         let curl = curl.spawn().expect("curl starts");
         eventually("an event stream", || {
-            let text = std::fs::read_to_string(said.path()).ok()?;
+            let text = std::fs::read_to_string(capture.path()).ok()?;
             text.contains("event_stream_attached").then_some(())
         });
-        LeakDetector { curl, said }
+        LeakDetector { curl, said: capture }
     }
 
     fn assert_no_leak(&self, node: &Node) {
-        let mut heard = std::fs::read(self.said.path()).expect("what was said is there");
-        assert!(contains(&heard, b"vaulted"), "the stream says nothing of the app");
+        let mut captured = std::fs::read(self.said.path()).expect("what was said is there");
+        assert!(contains(&captured, b"vaulted"), "the stream says nothing of the app");
         for path in [
             "/v2/apps?embed=apps.tasks&embed=apps.lastTaskFailure",
             "/v2/apps/vaulted/versions",
@@ -78,11 +78,11 @@ impl LeakDetector {
             "/v1/bramble/secrets",
             "/v1/bramble/why/vaulted",
         ] {
-            heard.extend(node.api("GET", path, None).body.into_bytes());
+            captured.extend(node.api("GET", path, None).body.into_bytes());
         }
-        heard.extend(node.log().into_bytes());
-        heard.extend(node.banner().into_bytes());
-        assert!(!contains(&heard, MARKER), "a value was said");
+        captured.extend(node.log().into_bytes());
+        captured.extend(node.banner().into_bytes());
+        assert!(!contains(&captured, MARKER), "a value was said");
     }
 }
 
@@ -133,8 +133,8 @@ fn logs(node: &Node, task: &str) -> String {
 }
 
 fn wait_for_expected_output(node: &Node, task: &str, password: &str) {
-    let told = expected_output(password);
-    eventually("what the task says of its secrets", || (logs(node, task) == told).then_some(()));
+    let expected = expected_output(password);
+    eventually("what the task says of its secrets", || (logs(node, task) == expected).then_some(()));
 }
 
 /// Kills every process: after PIDs wrap around, the lowest one may be a health check.
@@ -159,14 +159,14 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     node.api("POST", "/v2/apps", Some(&app())).expect(201);
     let task = only_task(&node);
     wait_for_expected_output(&node, &task, PASSWORD);
-    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
-    assert_eq!(String::from_utf8_lossy(&beside.stdout), expected_output(PASSWORD), "{beside:?}");
+    let exec_output = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
+    assert_eq!(String::from_utf8_lossy(&exec_output.stdout), expected_output(PASSWORD), "{exec_output:?}");
     eventually("a health check that sees the variable", || {
         let tasks = node.tasks("vaulted");
         (tasks[0]["healthCheckResults"][0]["alive"] == true).then_some(())
     });
-    let shown = node.get("/v2/apps/vaulted")["app"]["env"].clone();
-    assert_eq!(shown, json!({ "PLAIN": "shown", "PW": { "secret": "pw" } }));
+    let env = node.get("/v2/apps/vaulted")["app"]["env"].clone();
+    assert_eq!(env, json!({ "PLAIN": "shown", "PW": { "secret": "pw" } }));
     nothing_is_written(&node);
 
     let before = cgroup_processes(&node.cgroup_parent);
@@ -208,8 +208,8 @@ fn an_app_waits_for_a_secret_that_is_missing() {
 
     // A new value is only for new tasks.
     assert!(put(&node, "prod/password", b"changed").contains("until you restart /vaulted"));
-    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
-    assert_eq!(String::from_utf8_lossy(&beside.stdout), expected_output(PASSWORD), "{beside:?}");
+    let exec_output = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
+    assert_eq!(String::from_utf8_lossy(&exec_output.stdout), expected_output(PASSWORD), "{exec_output:?}");
     node.deployed();
     let restarted = node.bramble(&["restart", "vaulted"]);
     assert!(restarted.status.success(), "{restarted:?}");
@@ -301,15 +301,15 @@ fn containers_of_a_pod_have_their_own_secrets() {
         "containers": [told_all, container("other", "echo \"<$PW>\"; ls", json!([]))],
     });
     node.api("POST", "/v2/pods", Some(&pod.to_string())).expect(201);
-    let said = |name: &str| {
+    let output_of = |name: &str| {
         let sandboxes = std::fs::read_dir(node.data_dir().join("sandboxes")).ok()?;
         let mine = |path: &Path| path.display().to_string().contains(&format!(".{name}."));
         let path = sandboxes.flatten().map(|entry| entry.path()).find(|path| mine(path))?;
         std::fs::read_to_string(path.join("stdout")).ok().filter(|text| !text.is_empty())
     };
-    let told = expected_output(PASSWORD);
-    eventually("what the pod's container says", || (said("keeper")? == told).then_some(()));
-    let other = eventually("what its neighbour says", || said("other"));
+    let expected = expected_output(PASSWORD);
+    eventually("what the pod's container says", || (output_of("keeper")? == expected).then_some(()));
+    let other = eventually("what its neighbour says", || output_of("other"));
     assert!(other.starts_with("<>\n") && !other.contains("key.pem"), "{other}");
     nothing_is_written(&node);
     node.api("DELETE", "/v2/pods/vaulted", None);

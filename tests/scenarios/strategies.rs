@@ -54,11 +54,11 @@ fn a_canary_is_promoted() {
     let (node, before) = running_one();
     let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
     assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
-    let said = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
+    let expected = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
          promote web` to continue or `bramble withdraw web` to roll back";
-    assert!(errors(&waits).contains(said), "{waits:?}");
+    assert!(errors(&waits).contains(expected), "{waits:?}");
     let status = node.bramble(&["status"]);
-    assert!(String::from_utf8_lossy(&status.stdout).contains(said), "{status:?}");
+    assert!(String::from_utf8_lossy(&status.stdout).contains(expected), "{status:?}");
     let three = ids(&node.running_amid("web", 3));
     assert!(before.iter().all(|id| three.contains(id)), "the old ones go on: {three:?}");
     let locked = node.api("PUT", "/v2/apps/web", Some(r#"{"instances":3}"#));
@@ -159,7 +159,7 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
     }
     let (node, before) = running_one();
     let events = Events::open(&node);
-    let sick = |labels: Value| {
+    let unhealthy = |labels: Value| {
         let mut app: Value = serde_json::from_str(&version(TWO, labels)).expect("JSON");
         app["healthChecks"] = json!([{
             "protocol": "COMMAND", "command": { "value": "false" }, "intervalSeconds": 1,
@@ -172,11 +172,11 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
         json!({ "BRAMBLE_ROLLBACK_AFTER": "3s" }),
         json!({ "BRAMBLE_ROLLBACK_AFTER": "3s", "BRAMBLE_CANARY": "1" }),
     ] {
-        let failed = deploy(&node, &sick(labels.clone()));
+        let failed = deploy(&node, &unhealthy(labels.clone()));
         assert_eq!(failed.status.code(), Some(1), "{labels}: {failed:?}");
         // The text depends on whether the client still sees the rollback in progress.
-        let said = errors(&failed);
-        assert!(said.contains("rolling back") || said.contains("rolled back"), "{labels}: {said}");
+        let stderr = errors(&failed);
+        assert!(stderr.contains("rolling back") || stderr.contains("rolled back"), "{labels}: {stderr}");
         events.wait_for("The new version of /web was not healthy within 3 s");
         node.deployed();
         assert_eq!(ids(&node.running("web", 2)), before, "{labels}: the old ones never stopped");

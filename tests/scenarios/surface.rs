@@ -17,13 +17,13 @@ fn url(path: &str) -> String {
 /// Terms in which this node was the leader, in order.
 fn terms(node: &Node) -> Vec<u64> {
     let log = node.log();
-    let led = log.lines().filter(|line| line.contains("leadership changed term="));
-    let led = led.filter(|line| line.ends_with("here=true"));
+    let elections = log.lines().filter(|line| line.contains("leadership changed term="));
+    let elections = elections.filter(|line| line.ends_with("here=true"));
     let term = |line: &str| {
         let (_, rest) = line.split_once("term=")?;
         rest.split(' ').next()?.parse().ok()
     };
-    led.filter_map(term).collect()
+    elections.filter_map(term).collect()
 }
 
 #[test]
@@ -36,22 +36,22 @@ fn a_leader_steps_down_and_is_reelected_without_affecting_tasks() {
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let task = node.running("web", 1).remove(0);
     let before = terms(&node);
-    let refused = node.api("DELETE", "/v2/leader?restore=file:///x", None).expect(422);
-    assert!(refused.json()["message"].as_str().is_some_and(|m| m.contains("restore")));
-    let answer = node.api("DELETE", "/v2/leader", None).expect(200);
-    assert_eq!(answer.json(), json!({ "message": "Leadership abdicated" }));
+    let rejected = node.api("DELETE", "/v2/leader?restore=file:///x", None).expect(422);
+    assert!(rejected.json()["message"].as_str().is_some_and(|m| m.contains("restore")));
+    let response = node.api("DELETE", "/v2/leader", None).expect(200);
+    assert_eq!(response.json(), json!({ "message": "Leadership abdicated" }));
     eventually("a later term", || {
         let terms = terms(&node);
         (terms.len() > before.len() && terms.last() > before.last()).then_some(())
     });
     eventually("the leader", || {
-        let answer = node.api("GET", "/v2/leader", None);
-        (answer.status == 200).then_some(())
+        let response = node.api("GET", "/v2/leader", None);
+        (response.status == 200).then_some(())
     });
     // The leader's loops run again: requests have an effect.
     eventually("the app to be scaled", || {
-        let answer = node.api("PUT", "/v2/apps/web?force=true", Some(r#"{"instances":2}"#));
-        (answer.status == 200).then_some(())
+        let response = node.api("PUT", "/v2/apps/web?force=true", Some(r#"{"instances":2}"#));
+        (response.status == 200).then_some(())
     });
     let two = node.running("web", 2);
     assert!(two.iter().any(|t| t["id"] == task["id"] && t["startedAt"] == task["startedAt"]));
@@ -109,8 +109,8 @@ fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
     curl(&node, &["-X", "DELETE", &location]).expect(200);
     curl(&node, &[&location]).expect(404);
     let none = Node::start();
-    let refused = curl(&none, &["-F", "file=@/etc/hostname", &url("/v2/artifacts")]).expect(404);
-    assert!(refused.json()["message"].as_str().is_some_and(|m| m.contains("--artifact-store")));
+    let rejected = curl(&none, &["-F", "file=@/etc/hostname", &url("/v2/artifacts")]).expect(404);
+    assert!(rejected.json()["message"].as_str().is_some_and(|m| m.contains("--artifact-store")));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn pages_settings_and_headers_of_a_node() {
     let info = node.get("/v2/info");
     let origins = &info["marathon_config"]["access_control_allow_origin"];
     assert_eq!(*origins, json!(["http://dash:3000"]));
-    let asked = curl(
+    let preflight = curl(
         &node,
         &[
             "-X",
@@ -146,9 +146,9 @@ fn pages_settings_and_headers_of_a_node() {
         ("cache-control", "no-cache, no-store, must-revalidate"),
         ("x-frame-options", "DENY"),
     ] {
-        assert_eq!(asked.header(name), Some(want), "{name}");
+        assert_eq!(preflight.header(name), Some(want), "{name}");
     }
-    let packed = curl(&node, &["--compressed", &url("/v2/info")]).expect(200);
-    assert_eq!(packed.header("content-encoding"), Some("gzip"));
-    assert!(packed.json()["marathon_config"].is_object());
+    let compressed = curl(&node, &["--compressed", &url("/v2/info")]).expect(200);
+    assert_eq!(compressed.header("content-encoding"), Some("gzip"));
+    assert!(compressed.json()["marathon_config"].is_object());
 }

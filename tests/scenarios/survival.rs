@@ -79,14 +79,14 @@ fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
     node.stop(Signal::SIGKILL);
-    let begun = Instant::now();
+    let started = Instant::now();
     node.up();
-    let start = begun.elapsed();
-    for moment in 0..KILLS {
+    let start = started.elapsed();
+    for step in 0..KILLS {
         node.stop(Signal::SIGKILL);
         node.spawn();
         // No wait for an event: this sleep chooses the moment of the kill, at most one whole start.
-        std::thread::sleep(start * moment / KILLS);
+        std::thread::sleep(start * step / KILLS);
     }
     node.stop(Signal::SIGKILL);
     node.up();
@@ -118,8 +118,8 @@ fn killing_an_executor_replaces_its_container() {
         return;
     }
     let node = Node::start();
-    let one = SLEEPER.replace("\"instances\":2", "\"instances\":1");
-    node.api("POST", "/v2/apps", Some(&one)).expect(201);
+    let single_instance = SLEEPER.replace("\"instances\":2", "\"instances\":1");
+    node.api("POST", "/v2/apps", Some(&single_instance)).expect(201);
     let first = ids(&node.running("sleeper", 1));
     let pids = cgroup_processes(&node.cgroup_parent);
     let executor = executors(&node);
@@ -147,8 +147,8 @@ fn ctrl_c_leaves_apps_running_and_down_stops_them() {
     let before = ids(&node.running("sleeper", 2));
     let pids = cgroup_processes(&node.cgroup_parent);
     node.stop(Signal::SIGINT);
-    let said = node.banner() + &node.log();
-    assert!(said.contains("keep running") && said.contains("bramble down"), "{said}");
+    let printed = node.banner() + &node.log();
+    assert!(printed.contains("keep running") && printed.contains("bramble down"), "{printed}");
     assert_eq!(cgroup_processes(&node.cgroup_parent), pids);
     node.up();
     assert_eq!(ids(&node.running("sleeper", 2)), before);
@@ -221,14 +221,14 @@ fn no_acknowledged_deploy_is_lost() {
         node.stop(Signal::SIGKILL);
         node.up();
         let apps = node.get("/v2/apps");
-        let known: Vec<&str> = apps["apps"]
+        let app_ids: Vec<&str> = apps["apps"]
             .as_array()
             .expect("apps")
             .iter()
             .filter_map(|a| a["id"].as_str())
             .collect();
         for id in &acknowledged {
-            assert!(known.contains(&id.as_str()), "{id} is lost in round {round}: {known:?}");
+            assert!(app_ids.contains(&id.as_str()), "{id} is lost in round {round}: {app_ids:?}");
         }
     }
 }

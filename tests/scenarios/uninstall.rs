@@ -33,8 +33,8 @@ fn busy_node(image: &str) -> (Node, String) {
         "docker":{{"image":"{image}","network":"BRIDGE","portMappings":[{{"containerPort":80}}]}}}}}}"#
     );
     node.api("POST", "/v2/apps", Some(&bridged)).expect(201);
-    let plain = r#"{"id":"plain","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
-    node.api("POST", "/v2/apps", Some(plain)).expect(201);
+    let command_app = r#"{"id":"plain","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
+    node.api("POST", "/v2/apps", Some(command_app)).expect(201);
     node.running("bridged", 1);
     node.running("plain", 1);
     eventually("service ports", || network(&node).contains("bramble_services").then_some(()));
@@ -54,10 +54,10 @@ fn uninstall_asks_and_then_leaves_nothing() {
         return;
     }
     let (mut node, before) = busy_node("uninstalled:1");
-    let asked = node.uninstall(&[]);
-    assert!(!asked.status.success());
-    assert!(text(&asked).contains("Rerun with --yes to confirm"), "{}", text(&asked));
-    assert!(text(&asked).contains("all volume data"), "{}", text(&asked));
+    let unconfirmed = node.uninstall(&[]);
+    assert!(!unconfirmed.status.success());
+    assert!(text(&unconfirmed).contains("Rerun with --yes to confirm"), "{}", text(&unconfirmed));
+    assert!(text(&unconfirmed).contains("all volume data"), "{}", text(&unconfirmed));
     assert!(node.is_up() && node.data_dir().join("identity").exists());
     assert!(!cgroup_processes(&node.cgroup_parent).is_empty());
 
@@ -65,13 +65,13 @@ fn uninstall_asks_and_then_leaves_nothing() {
     assert!(done.status.success(), "{}", text(&done));
     assert_gone(&node, &before);
     assert!(!node.data_dir().exists());
-    let said = text(&done);
+    let output = text(&done);
     for removed in [&node.data_dir(), &node.run_dir(), Path::new(&node.cgroup_parent)] {
         let removed = removed.display().to_string();
-        let told = |line: &str| line.starts_with("removed") && line.ends_with(&removed);
-        assert!(said.lines().any(told), "{removed} in {said}");
+        let reports_removal = |line: &str| line.starts_with("removed") && line.ends_with(&removed);
+        assert!(output.lines().any(reports_removal), "{removed} in {output}");
     }
-    assert!(said.contains("left    "), "the program stays: {said}");
+    assert!(output.contains("left    "), "the program stays: {output}");
     // If there is nothing to remove, that is no error.
     let again = node.uninstall(&["--yes"]);
     assert!(again.status.success(), "{}", text(&again));

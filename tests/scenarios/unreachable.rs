@@ -34,8 +34,8 @@ fn app(id: &str, strategy: &str) -> String {
 }
 
 fn ids(tasks: &[Value], host: &str) -> Vec<String> {
-    let there = tasks.iter().filter(|t| t["host"] == host);
-    there.filter_map(|t| t["id"].as_str()).map(str::to_string).collect()
+    let on_host = tasks.iter().filter(|t| t["host"] == host);
+    on_host.filter_map(|t| t["id"].as_str()).map(str::to_string).collect()
 }
 
 fn states(node: &Node, app: &str) -> Vec<(String, String)> {
@@ -70,10 +70,10 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     }
 
     cable(&first, "down");
-    let here = |state: &str| (HERE.to_string(), state.to_string());
-    let far = |state: &str| (FAR.to_string(), state.to_string());
-    let run = || here("TASK_RUNNING");
-    let lost = || far("TASK_UNREACHABLE");
+    let local = |state: &str| (HERE.to_string(), state.to_string());
+    let remote = |state: &str| (FAR.to_string(), state.to_string());
+    let run = || local("TASK_RUNNING");
+    let lost = || remote("TASK_UNREACHABLE");
     let until = |id: &str, mut expected: Vec<(String, String)>| {
         expected.sort();
         eventually(&format!("{id}: {expected:?}\n{}", first.log()), || {
@@ -93,7 +93,7 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     cable(&first, "up");
     first.until_connected("far", true);
     until("gone", vec![run(), run()]);
-    until("waits", vec![run(), far("TASK_RUNNING")]);
+    until("waits", vec![run(), remote("TASK_RUNNING")]);
     assert_eq!(ids(&first.tasks("waits"), FAR), before[2], "the same task");
     eventually(&format!("two tasks of back\n{}", first.log()), || {
         let states = states(&first, "back");
@@ -101,11 +101,11 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     });
     // The node stops the tasks that the master expunged, so it runs only those that the API lists.
     eventually(&format!("no forgotten container\n{}", first.log()), || {
-        let shown: usize =
+        let reported: usize =
             ["gone", "back", "waits"].iter().map(|id| ids(&first.tasks(id), FAR).len()).sum();
         let names = home.cgroups().into_iter().filter_map(|dir| Some(dir.file_name()?.to_owned()));
         let tasks: BTreeSet<_> =
             names.filter(|name| name.to_string_lossy().contains("._app.")).collect();
-        (tasks.len() == shown).then_some(())
+        (tasks.len() == reported).then_some(())
     });
 }

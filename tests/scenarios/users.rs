@@ -38,17 +38,17 @@ fn a_user_logs_in_from_another_machine() {
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
 
-    let shown = succeed(node.command(&["ca", "--fingerprint"]));
+    let ca_fingerprint = succeed(node.command(&["ca", "--fingerprint"]));
     let login = |fingerprint: &str, password: &str| {
-        let words = ["login", &url, "--user", "joe", "--fingerprint", fingerprint];
-        run_remotely(&node, &words, password)
+        let args = ["login", &url, "--user", "joe", "--fingerprint", fingerprint];
+        run_remotely(&node, &args, password)
     };
-    let (rest, last) = shown.trim().split_at(shown.trim().len() - 1);
+    let (rest, last) = ca_fingerprint.trim().split_at(ca_fingerprint.trim().len() - 1);
     let other = login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
     assert!(said(&other).contains("CA fingerprint mismatch"), "{other:?}");
-    let wrong = login(shown.trim(), "wrong-password");
+    let wrong = login(ca_fingerprint.trim(), "wrong-password");
     assert!(said(&wrong).contains("invalid user name, password or token"), "{wrong:?}");
-    let right = login(shown.trim(), PASSWORD);
+    let right = login(ca_fingerprint.trim(), PASSWORD);
     assert!(right.status.success(), "{right:?}");
 
     // Every command works remotely, with the user's permissions.
@@ -56,8 +56,8 @@ fn a_user_logs_in_from_another_machine() {
     let deployed = run_remotely(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
     assert!(said(&run_remotely(&node, &["apps"], "")).contains("/web"));
-    let refused = said(&run_remotely(&node, &["user", "rm", "ann"], ""));
-    assert!(refused.contains("needs the 'admin' role on /"), "{refused}");
+    let error = said(&run_remotely(&node, &["user", "rm", "ann"], ""));
+    assert!(error.contains("needs the 'admin' role on /"), "{error}");
 
     // Jobs belong to no group, so the error names the permission that would cover them.
     let added = node.bramble_with_input(&["user", "add", "sam", "operate:/shop"], b"sam-password");
@@ -66,18 +66,18 @@ fn a_user_logs_in_from_another_machine() {
     let mut curl = node.inside("curl");
     curl.args(["-sS", "-u", "sam:sam-password", "-H", "Content-Type: application/json", "-d", job]);
     curl.arg(format!("http://{ADDRESS}:8080/v1/scheduler/iso8601"));
-    let refused = succeed(curl);
-    assert!(refused.contains("'operate' role on /") && !refused.contains("@jobs"), "{refused}");
+    let error = succeed(curl);
+    assert!(error.contains("'operate' role on /") && !error.contains("@jobs"), "{error}");
 
     // Users manage their own tokens, which do not outlast the login unless they give the password.
     let limited = said(&run_remotely(&node, &["user", "token", "joe", "ci"], ""));
     assert!(limited.contains("expires with your login"), "{limited}");
-    let lasting =
+    let long_lived =
         run_remotely(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
-    assert!(lasting.status.success() && lasting.stderr.is_empty(), "{lasting:?}");
+    assert!(long_lived.status.success() && long_lived.stderr.is_empty(), "{long_lived:?}");
     assert!(run_remotely(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
-    let own = said(&run_remotely(&node, &["user", "ls"], ""));
-    assert!(own.contains("cd, login-") && !own.contains("ci ("), "{own}");
+    let listing = said(&run_remotely(&node, &["user", "ls"], ""));
+    assert!(listing.contains("cd, login-") && !listing.contains("ci ("), "{listing}");
 
     // Marathon clients use basic authentication over HTTP or HTTPS.
     let ca = node.root().join("ca.pem");
@@ -117,12 +117,12 @@ fn a_user_logs_in_from_another_machine() {
     // Scripts use a token instead of a login.
     let token = succeed(node.command(&["user", "token", "joe", "ci"]));
     let fingerprint = succeed(node.command(&["ca", "--fingerprint"]));
-    assert_ne!(fingerprint, shown);
-    for (fingerprint, good) in [(&fingerprint, true), (&shown, false)] {
-        let mut program = node.inside(&bramble_tests::bramble().display().to_string());
-        program.args(["apps", "--url", &url]).env("HOME", "/nowhere").env_remove("XDG_CONFIG_HOME");
-        program.env("BRAMBLE_TOKEN", token.trim()).env("BRAMBLE_FINGERPRINT", fingerprint.trim());
-        let output = program.output().expect("it runs");
+    assert_ne!(fingerprint, ca_fingerprint);
+    for (fingerprint, good) in [(&fingerprint, true), (&ca_fingerprint, false)] {
+        let mut command = node.inside(&bramble_tests::bramble().display().to_string());
+        command.args(["apps", "--url", &url]).env("HOME", "/nowhere").env_remove("XDG_CONFIG_HOME");
+        command.env("BRAMBLE_TOKEN", token.trim()).env("BRAMBLE_FINGERPRINT", fingerprint.trim());
+        let output = command.output().expect("it runs");
         assert_eq!(output.status.success(), good, "{output:?}");
         assert_eq!(said(&output).contains("/web"), good, "{output:?}");
     }

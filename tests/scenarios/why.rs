@@ -18,12 +18,12 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(STUCK)).expect(201);
-    let said = eventually("a reason", || {
-        let said = good(node.bramble(&["why", "stuck"]));
-        said.contains("cpus: needs 1000").then_some(said)
+    let output = eventually("a reason", || {
+        let output = good(node.bramble(&["why", "stuck"]));
+        output.contains("cpus: needs 1000").then_some(output)
     });
-    assert!(said.contains(&node.name) && said.contains("set cpus to"), "{said}");
-    assert!(said.contains("0/1 running"), "{said}");
+    assert!(output.contains(&node.name) && output.contains("set cpus to"), "{output}");
+    assert!(output.contains("0/1 running"), "{output}");
     let json: Value =
         serde_json::from_str(&good(node.bramble(&["why", "stuck", "--json"]))).expect("JSON");
     assert_eq!(json["outlook"]["agents"][0]["reasons"][0]["reason"], "InsufficientCpus");
@@ -42,10 +42,10 @@ fn why_names_what_is_missing_and_the_smallest_change() {
         r#"{"labels":{"BRAMBLE_AUTOSCALE_MAX":"3","BRAMBLE_AUTOSCALE_METRIC":"queue=10"}}"#;
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(200);
     eventually("the metric", || {
-        let said = good(node.bramble(&["why", "stuck"]));
+        let output = good(node.bramble(&["why", "stuck"]));
         let unread =
-            said.contains("a metric is unavailable: http://") && said.contains("no response");
-        (unread && !said.contains("no problems found")).then_some(())
+            output.contains("a metric is unavailable: http://") && output.contains("no response");
+        (unread && !output.contains("no problems found")).then_some(())
     });
     let unknown = node.bramble(&["why", "absent"]);
     assert!(!unknown.status.success());
@@ -60,16 +60,16 @@ fn a_dry_run_says_where_and_changes_nothing() {
     let node = Node::start();
     let small = r#"{"id":"small","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":2}"#;
     eventually("an agent that offers", || {
-        let answer = node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(200).json();
-        let placed = &answer["placements"][0];
+        let response = node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(200).json();
+        let placed = &response["placements"][0];
         (placed["host"] == node.name.as_str() && placed["instances"] == 2).then_some(())
     });
-    let answer = node.api("POST", "/v2/apps?dryRun=true", Some(STUCK)).expect(200).json();
+    let response = node.api("POST", "/v2/apps?dryRun=true", Some(STUCK)).expect(200).json();
     assert_eq!(
-        (&answer["unplaced"], &answer["agents"][0]["host"]),
+        (&response["unplaced"], &response["agents"][0]["host"]),
         (&1.into(), &node.name.clone().into())
     );
-    let reason = &answer["agents"][0]["reasons"][0];
+    let reason = &response["agents"][0]["reasons"][0];
     assert_eq!(reason["reason"], "InsufficientCpus");
     assert!(reason["change"].as_str().is_some_and(|c| c.starts_with("set cpus to")), "{reason}");
     node.api("POST", "/v2/apps?dryRun=true", Some(r#"{"id":"UPPER","cmd":"x"}"#)).expect(422);
@@ -80,8 +80,8 @@ fn a_dry_run_says_where_and_changes_nothing() {
     node.running("small", 2);
     node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(409);
     let more = r#"{"instances":3}"#;
-    let answer = node.api("PUT", "/v2/apps/small?dryRun=true", Some(more)).expect(200).json();
-    assert_eq!((&answer["wanted"], &answer["placements"][0]["instances"]), (&1.into(), &1.into()));
+    let response = node.api("PUT", "/v2/apps/small?dryRun=true", Some(more)).expect(200).json();
+    assert_eq!((&response["wanted"], &response["placements"][0]["instances"]), (&1.into(), &1.into()));
     assert_eq!(node.get("/v2/apps/small")["app"]["instances"], 2);
     assert_eq!(node.get("/v2/apps/small/versions")["versions"].as_array().map(Vec::len), Some(1));
 }

@@ -49,7 +49,7 @@ fn child(seed: u64, planted: Option<Planted>, traced: bool) -> ExitCode {
     }
     // Without this hook, a panic in a spawned task would go unnoticed.
     std::panic::set_hook(Box::new(|panic| {
-        let by_raft = panic.location().is_some_and(|place| place.file().contains("openraft"));
+        let by_raft = panic.location().is_some_and(|location| location.file().contains("openraft"));
         let name = if by_raft { "raft's own assertions" } else { "no panic" };
         println!("FAILED {name}, {}", panic.to_string().replace('\n', " "));
         std::process::exit(1);

@@ -34,8 +34,8 @@ impl Default for Plan {
 }
 
 fn child(seed: u64, planted: Option<Planted>) -> Output {
-    let program = std::env::current_exe().expect("a program knows its own path");
-    let mut command = Command::new(program);
+    let binary = std::env::current_exe().expect("a program knows its own path");
+    let mut command = Command::new(binary);
     command.args(["--seed", &seed.to_string()]);
     if let Some(planted) = planted {
         command.args(["--planted", planted.name()]);
@@ -45,8 +45,8 @@ fn child(seed: u64, planted: Option<Planted>) -> Output {
 
 /// The last line that a child printed.
 fn verdict(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stdout);
-    let last = said.lines().last().unwrap_or_default().to_string();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let last = stdout.lines().last().unwrap_or_default().to_string();
     if output.status.success() || last.starts_with("FAILED") {
         return last;
     }
@@ -87,7 +87,7 @@ pub fn run(plan: &Plan) -> ExitCode {
     if let Some(planted) = plan.caught {
         return exit_code(u64::from(!caught(planted, None)));
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let count = if plan.seeds == 0 { SEEDS } else { plan.seeds };
     let verdicts = run_seeds(plan.from..plan.from + count, None);
     let mut failures = 0;
@@ -97,7 +97,7 @@ pub fn run(plan: &Plan) -> ExitCode {
             println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
         }
     }
-    println!("{} of {count} seeds passed in {:.1?}", count - failures, began.elapsed());
+    println!("{} of {count} seeds passed in {:.1?}", count - failures, started.elapsed());
     if plan.seeds == 0 {
         failures += replays(&verdicts) + planted();
     }
@@ -128,11 +128,11 @@ fn replays(verdicts: &BTreeMap<u64, String>) -> u64 {
 fn planted() -> u64 {
     let missed = Planted::ALL.into_iter().filter(|planted| {
         let patch = format!("{}/planted/{}.patch", env!("CARGO_MANIFEST_DIR"), planted.name());
-        let there = Path::new(&patch).exists();
-        if !there {
+        let exists = Path::new(&patch).exists();
+        if !exists {
             println!("{patch} is missing");
         }
-        !there || !caught(*planted, Some(*planted))
+        !exists || !caught(*planted, Some(*planted))
     });
     missed.count() as u64
 }

@@ -22,8 +22,8 @@ fn sources() -> PathBuf {
 
 /// A directory below the target directory that cargo uses.
 fn install_dir() -> PathBuf {
-    let own = std::env::current_exe().expect("a test knows its own path");
-    let target = own.ancestors().nth(3).expect("tests lie in target/<profile>/deps");
+    let test_exe = std::env::current_exe().expect("a test knows its own path");
+    let target = test_exe.ancestors().nth(3).expect("tests lie in target/<profile>/deps");
     target.join("conformance")
 }
 
@@ -64,18 +64,18 @@ impl Client {
         if !has_tools(test, tools) {
             return None;
         }
-        let place = install_dir();
+        let dir = install_dir();
         let mut command = Command::new(sources().join("install.sh"));
-        let output = command.arg(name).arg(&place).output().expect("bash runs");
+        let output = command.arg(name).arg(&dir).output().expect("bash runs");
         if output.status.success() {
-            return Some(Self { name, directory: place.join(name) });
+            return Some(Self { name, directory: dir.join(name) });
         }
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             std::env::var("CI").as_deref() != Ok("true"),
-            "{test} could not install its client, and CI skips nothing: {said}"
+            "{test} could not install its client, and CI skips nothing: {stderr}"
         );
-        say_skipped(test, &format!("its client cannot be installed here: {said}"));
+        say_skipped(test, &format!("its client cannot be installed here: {stderr}"));
         None
     }
 

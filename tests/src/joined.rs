@@ -31,12 +31,12 @@ impl Node {
         let token = String::from_utf8(self.bramble(&["token"]).stdout).expect("text");
         let root = home.root().join(name);
         std::fs::create_dir_all(&root).expect("a directory");
-        let program = bramble().display().to_string();
+        let binary = bramble().display().to_string();
         let directories = |command: &mut Command| {
             command.arg("--data-dir").arg(root.join("data")).arg("--run-dir").arg(root.join("run"));
             command.arg("--cgroup-parent").arg(format!("{}/{name}", home.cgroup_parent));
         };
-        let mut command = home.inside(&program);
+        let mut command = home.inside(&binary);
         command.args(["agent", "--name", name, "--join", join, "--token", token.trim()]);
         // The node may use the same network, and its ports are then taken.
         for (flag, any_port) in [("--http", "127.0.0.1:0"), ("--quic", "0.0.0.0:0")] {
@@ -48,7 +48,7 @@ impl Node {
         command.args(extra).stdin(Stdio::null()).stdout(Stdio::null());
         let log = std::fs::OpenOptions::new().create(true).append(true).open(root.join("log"));
         command.stderr(log.expect("a log opens"));
-        let mut down = home.inside(&program);
+        let mut down = home.inside(&binary);
         down.arg("down");
         directories(&mut down);
         let process = command.spawn().expect("an agent starts");

@@ -42,11 +42,11 @@ pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Sleeps twice as long as the check that began at `look` took, so that polling does not starve the
+/// Sleeps twice as long as the check that began at `poll_start` took, so that polling does not starve the
 /// nodes on a slow host. The maximum covers checks that were slow only because they got no
 /// response.
-fn pause(look: Instant) {
-    std::thread::sleep((look.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
+fn pause(poll_start: Instant) {
+    std::thread::sleep((poll_start.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
 }
 
 /// Repeat a check until `found` returns a value; panics with `what` if there is none within
@@ -59,12 +59,12 @@ pub fn eventually<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
 pub fn within<T>(bound: Duration, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        let look = Instant::now();
+        let poll_start = Instant::now();
         if let Some(value) = found() {
             return value;
         }
         assert!(start.elapsed() < bound, "not seen within {bound:?}: {what}");
-        pause(look);
+        pause(poll_start);
     }
 }
 
@@ -73,9 +73,9 @@ pub fn within<T>(bound: Duration, what: &str, mut found: impl FnMut() -> Option<
 pub fn throughout(time: Duration, what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while start.elapsed() < time {
-        let look = Instant::now();
+        let poll_start = Instant::now();
         assert!(holds(), "not so after {:?}: {what}", start.elapsed());
-        pause(look);
+        pause(poll_start);
     }
 }
 
@@ -101,8 +101,8 @@ pub fn can_run_containers(test: &str) -> bool {
 /// Whether the programs that a test needs are on this machine. With `CI=true` they must be.
 pub fn has_tools(test: &str, tools: &[&str]) -> bool {
     let path = std::env::var("PATH").unwrap_or_default();
-    let here = |tool: &str| path.split(':').any(|dir| Path::new(dir).join(tool).exists());
-    let missing: Vec<&str> = tools.iter().copied().filter(|tool| !here(tool)).collect();
+    let is_installed = |tool: &str| path.split(':').any(|dir| Path::new(dir).join(tool).exists());
+    let missing: Vec<&str> = tools.iter().copied().filter(|tool| !is_installed(tool)).collect();
     if missing.is_empty() {
         return true;
     }

@@ -55,10 +55,10 @@ fn in_new_namespaces(command: &mut Command, flags: CloneFlags) -> &mut Command {
 /// # Errors
 /// The process has ended, and its network with it.
 pub(crate) fn within_network<T>(pid: u32, body: impl FnOnce() -> T) -> std::io::Result<T> {
-    let own = File::open("/proc/thread-self/ns/net")?;
+    let original = File::open("/proc/thread-self/ns/net")?;
     let theirs = File::open(format!("/proc/{pid}/ns/net"))?;
     setns(theirs, CloneFlags::CLONE_NEWNET)?;
     let result = body();
-    setns(own, CloneFlags::CLONE_NEWNET).expect("a thread may return to its own network");
+    setns(original, CloneFlags::CLONE_NEWNET).expect("a thread may return to its own network");
     Ok(result)
 }

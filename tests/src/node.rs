@@ -57,8 +57,8 @@ impl NodeBuilder {
     }
 
     /// Starts the node with a subcommand other than `up`.
-    pub fn role(mut self, verb: &str) -> Self {
-        self.role = Some(verb.into());
+    pub fn role(mut self, role: &str) -> Self {
+        self.role = Some(role.into());
         self
     }
 
@@ -163,14 +163,14 @@ impl Node {
     /// Adds a network interface with this address (`10.97.0.1/24`) before the node starts. Clients
     /// that connect to this address count as remote.
     pub fn connect(&self, address: &str) {
-        for words in [
+        for args in [
             &["link", "add", "lan", "type", "veth", "peer", "name", "switch"][..],
             &["addr", "add", address, "dev", "lan"],
             &["link", "set", "lan", "up"],
             &["link", "set", "switch", "up"],
         ] {
-            let status = self.inside("ip").args(words).status();
-            assert!(status.expect("ip runs").success(), "{words:?}");
+            let status = self.inside("ip").args(args).status();
+            assert!(status.expect("ip runs").success(), "{args:?}");
         }
     }
 
@@ -199,8 +199,8 @@ impl Node {
             {
                 panic!("bramble up ended with {status}:\n{}", self.log());
             }
-            let answer = self.try_api("GET", "/v2/leader", None)?;
-            (answer.status == 200).then_some(())
+            let response = self.try_api("GET", "/v2/leader", None)?;
+            (response.status == 200).then_some(())
         });
     }
 
@@ -221,13 +221,13 @@ impl Node {
     }
 
     /// Use another bramble binary from the next start on.
-    pub fn set_program(&mut self, program: &Path) {
-        self.program = program.into();
+    pub fn set_program(&mut self, binary: &Path) {
+        self.program = binary.into();
     }
 
     /// Set an environment variable for later starts of `bramble up`.
     pub fn set_env(&mut self, name: &str, value: &str) {
-        self.environment.retain(|(known, _)| known != name);
+        self.environment.retain(|(key, _)| key != name);
         self.environment.push((name.into(), value.into()));
     }
 
@@ -344,11 +344,11 @@ impl Node {
 
     /// Tasks of an app as the API lists them.
     pub fn tasks(&self, app: &str) -> Vec<Value> {
-        let answer = self.api("GET", &format!("/v2/apps/{app}/tasks"), None);
-        if answer.status == 404 {
+        let response = self.api("GET", &format!("/v2/apps/{app}/tasks"), None);
+        if response.status == 404 {
             return Vec::new();
         }
-        answer.expect(200).json()["tasks"].as_array().cloned().unwrap_or_default()
+        response.expect(200).json()["tasks"].as_array().cloned().unwrap_or_default()
     }
 
     /// Wait until no deployment is in progress.
@@ -364,9 +364,9 @@ impl Node {
         eventually(&format!("the end of {app}'s deployment\n{}", self.log()), || {
             let deployments = self.get("/v2/deployments");
             let mut affected =
-                deployments.as_array()?.iter().flat_map(|one| one["affectedApps"].as_array());
-            let own = format!("/{app}");
-            (!affected.any(|apps| apps.iter().any(|id| *id == own.as_str()))).then_some(())
+                deployments.as_array()?.iter().flat_map(|deployment| deployment["affectedApps"].as_array());
+            let app_id = format!("/{app}");
+            (!affected.any(|apps| apps.iter().any(|id| *id == app_id.as_str()))).then_some(())
         });
         self.running_amid(app, count)
     }

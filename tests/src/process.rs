@@ -63,13 +63,13 @@ pub(crate) fn pids_matching(text: &str) -> Vec<i32> {
         .collect()
 }
 
-/// Pids of processes whose command line has `word` as one of its arguments.
-pub fn children_named(word: &str) -> Vec<i32> {
+/// Pids of processes whose command line has `name` as one of its arguments.
+pub fn children_named(name: &str) -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        line.split(|byte| *byte == 0).any(|argument| argument == word.as_bytes())
+        line.split(|byte| *byte == 0).any(|argument| argument == name.as_bytes())
     })
     .collect()
 }

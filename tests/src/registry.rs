@@ -83,8 +83,8 @@ impl Server {
         let mut server = Self(command.spawn().expect("the server starts"));
         eventually(&format!("a server at {url}"), || {
             if let Ok(Some(status)) = server.0.try_wait() {
-                let said = std::fs::read_to_string(log).unwrap_or_default();
-                panic!("{command:?} ended with {status}: {said}");
+                let log_text = std::fs::read_to_string(log).unwrap_or_default();
+                panic!("{command:?} ended with {status}: {log_text}");
             }
             let mut curl = node.inside("curl");
             let output = curl.args(["-k", "-sS", "-m", "5", url]).output().expect("curl runs");
@@ -143,7 +143,7 @@ pub fn skopeo_copy(node: &Node, options: &[&str], from: &str, to: &str) {
 /// Run a command; returns its standard output, or panics with its standard error if it fails.
 pub fn succeed(mut command: Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}: {said}", output.status);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {}: {stderr}", output.status);
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

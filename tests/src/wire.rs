@@ -21,7 +21,7 @@ pub enum RequestError {
     NoResponse,
 }
 
-/// Sends a request to a node's loopback address and waits up to `patience` for the complete
+/// Sends a request to a node's loopback address and waits up to `timeout` for the complete
 /// response.
 ///
 /// # Errors
@@ -30,11 +30,11 @@ pub fn request(
     network_pid: u32,
     (method, path): (&str, &str),
     body: Option<&str>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Response, RequestError> {
     let start = Instant::now();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, HTTP_PORT));
-    let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, patience));
+    let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, timeout));
     let Ok(Ok(mut stream)) = connected else { return Err(RequestError::Refused) };
     let (kind, body) = match body {
         Some(body) => ("Content-Type: application/json\r\n", body),
@@ -45,25 +45,25 @@ pub fn request(
         {kind}Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let left = || patience.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+    let left = || timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
     let sent =
         stream.set_write_timeout(Some(left())).and_then(|()| stream.write_all(text.as_bytes()));
     sent.map_err(|_| RequestError::NoResponse)?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut part = [0; 16 * 1024];
     loop {
-        if start.elapsed() > patience || answer.len() as u64 > RESPONSE_BYTES_MAX {
+        if start.elapsed() > timeout || response.len() as u64 > RESPONSE_BYTES_MAX {
             return Err(RequestError::NoResponse);
         }
         stream.set_read_timeout(Some(left())).map_err(|_| RequestError::NoResponse)?;
         match stream.read(&mut part) {
             Ok(0) => break,
-            Ok(read) => answer.extend_from_slice(&part[..read]),
+            Ok(read) => response.extend_from_slice(&part[..read]),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(_) => return Err(RequestError::NoResponse),
         }
     }
-    parse_complete(&answer).ok_or(RequestError::NoResponse)
+    parse_complete(&response).ok_or(RequestError::NoResponse)
 }
 
 impl Node {
@@ -76,9 +76,9 @@ impl Node {
         method: &str,
         path: &str,
         body: Option<&str>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response, RequestError> {
-        request(self.network_pid(), (method, path), body, patience)
+        request(self.network_pid(), (method, path), body, timeout)
     }
 }
 
@@ -88,14 +88,14 @@ fn parse_complete(bytes: &[u8]) -> Option<Response> {
     if !text.starts_with("HTTP/1.") || !text.contains("\r\n\r\n") {
         return None;
     }
-    let mut answer = Response::parse(&text);
-    if answer.header("transfer-encoding") == Some("chunked") {
-        answer.body = unchunk(&answer.body)?;
-    } else if let Some(length) = answer.header("content-length") {
+    let mut response = Response::parse(&text);
+    if response.header("transfer-encoding") == Some("chunked") {
+        response.body = unchunk(&response.body)?;
+    } else if let Some(length) = response.header("content-length") {
         let length: usize = length.parse().ok()?;
-        (answer.body.len() == length).then_some(())?;
+        (response.body.len() == length).then_some(())?;
     }
-    Some(answer)
+    Some(response)
 }
 
 fn unchunk(mut rest: &str) -> Option<String> {

@@ -150,9 +150,9 @@ fn circle(mut uses: Uses) -> Vec<String> {
         let free: Vec<String> =
             uses.iter().filter(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()).collect();
         if free.is_empty() {
-            let told =
+            let describe =
                 |(name, used): (&String, &BTreeSet<String>)| format!("{name} needs {used:?}");
-            return uses.iter().map(told).collect();
+            return uses.iter().map(describe).collect();
         }
         for name in &free {
             uses.remove(name);
@@ -165,7 +165,7 @@ fn circle(mut uses: Uses) -> Vec<String> {
 fn modules_of_a_crate_depend_in_one_direction() {
     let crates = IMPORTS.iter().filter(|(crate_dir, _)| !crate_dir.starts_with("tests"));
     let found = crates.flat_map(|(crate_dir, _)| {
-        circle(uses_of(crate_dir)).into_iter().map(move |told| format!("{crate_dir}: {told}"))
+        circle(uses_of(crate_dir)).into_iter().map(move |edge| format!("{crate_dir}: {edge}"))
     });
     offending("import cycles", found.collect());
 }

@@ -36,12 +36,12 @@ fn links(page: &Source) -> impl Iterator<Item = &str> {
 fn paths_and_links_in_the_docs_exist() {
     let mut found = Vec::new();
     for page in pages() {
-        let here = top().join(&page.path);
-        let here = here.parent().expect("a page is in a directory");
+        let base = top().join(&page.path);
+        let base = base.parent().expect("a page is in a directory");
         let missing = paths(&page).filter(|path| !top().join(path).exists());
         found.extend(missing.map(|path| format!("{}: {path}", page.path)));
         let file = |target: &str| target.split('#').next().unwrap_or_default().to_string();
-        let dead = links(&page).filter(|target| !here.join(file(target)).exists());
+        let dead = links(&page).filter(|target| !base.join(file(target)).exists());
         found.extend(dead.map(|target| format!("{}: link to {target}", page.path)));
     }
     offending("missing files", found);
@@ -66,13 +66,13 @@ fn every_setting_and_label_has_its_line() {
     let config = &config.expect("the file is there").text;
     let keys = config.split("const KEYS").nth(1).and_then(|rest| rest.split("];").next());
     let keys = keys.expect("the list of settings").split("(\"").skip(1);
-    let mut wanted: Vec<String> =
+    let mut expected: Vec<String> =
         keys.filter_map(|rest| rest.split('"').next()).map(str::to_string).collect();
-    assert!(wanted.len() > 20, "{wanted:?}");
+    assert!(expected.len() > 20, "{expected:?}");
     for model in ["rollout", "nodes/drain", "resize", "tasks/unreachable", "spec/device"] {
         let path = format!("core/src/model/{model}.rs");
-        wanted.extend(quoted(&path, |text| text.starts_with("BRAMBLE_")));
+        expected.extend(quoted(&path, |text| text.starts_with("BRAMBLE_")));
     }
-    let missing = wanted.into_iter().filter(|name| !page.text.contains(&format!("`{name}`")));
+    let missing = expected.into_iter().filter(|name| !page.text.contains(&format!("`{name}`")));
     offending("settings and labels that docs/reference/configuration.md lacks", missing.collect());
 }

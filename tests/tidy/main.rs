@@ -119,13 +119,13 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// Places in files that `concerned` selects where the code contains one of `words`.
-fn uses(words: &[&str], concerned: impl Fn(&str) -> bool) -> Vec<String> {
+/// Places in files that `concerned` selects where the code contains one of `patterns`.
+fn uses(patterns: &[&str], concerned: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources().iter().filter(|source| concerned(&source.path)) {
         for (number, line) in code(source).filter(|(_, line)| !is_comment(line)) {
-            if let Some(word) = words.iter().find(|word| line.contains(**word)) {
-                found.push(format!("{}:{number}: {word}", source.path));
+            if let Some(pattern) = patterns.iter().find(|pattern| line.contains(**pattern)) {
+                found.push(format!("{}:{number}: {pattern}", source.path));
             }
         }
     }
@@ -153,8 +153,8 @@ fn core_is_pure() {
 
 #[test]
 fn the_wall_clock_has_one_reader_in_the_master() {
-    let elsewhere = |path: &str| path.starts_with("master/src/") && path != "master/src/clock.rs";
-    offending("use the store's clock instead of SystemTime", uses(&["SystemTime"], elsewhere));
+    let in_scope = |path: &str| path.starts_with("master/src/") && path != "master/src/clock.rs";
+    offending("use the store's clock instead of SystemTime", uses(&["SystemTime"], in_scope));
 }
 
 #[test]
@@ -196,12 +196,12 @@ fn master_modules_respect_their_layers() {
 
 #[test]
 fn only_consensus_applies() {
-    let elsewhere = |path: &str| {
+    let in_scope = |path: &str| {
         path.starts_with("master/src/") && !path.starts_with("master/src/consensus/")
             || path.starts_with("cli/")
             || path.starts_with("agent/")
     };
-    offending("state_machine::apply outside consensus", uses(&["state_machine::apply"], elsewhere));
+    offending("state_machine::apply outside consensus", uses(&["state_machine::apply"], in_scope));
 }
 
 #[test]
@@ -235,8 +235,8 @@ fn names_are_resolved_and_clients_are_built_in_one_place() {
     let by_name = |path: &str| is_node(path) && !by_address.iter().any(|top| path.starts_with(top));
     offending("use bramble_net::connect", uses(&["TcpStream::connect("], by_name));
     let constructors = ["Client::builder(", "ClientBuilder::new(", "reqwest::Client::new("];
-    let elsewhere = |path: &str| is_node(path) && path != "net/src/http_client.rs";
-    offending("use bramble_net::http_client", uses(&constructors, elsewhere));
+    let in_scope = |path: &str| is_node(path) && path != "net/src/http_client.rs";
+    offending("use bramble_net::http_client", uses(&constructors, in_scope));
 }
 
 /// The boot test runs `bramble check-kernel` on the node image. New code that writes nftables

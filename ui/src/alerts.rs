@@ -6,28 +6,28 @@ use crate::{ClusterSnapshot, Request};
 use bramble_core::alerts::{AlertKind, AlertSubject, active_alerts};
 
 /// Renders the active alerts, each with its remedy.
-pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
+pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
-    let all = active_alerts(seen.state, seen.vitals, seen.now);
+    let all = active_alerts(snapshot.state, snapshot.vitals, snapshot.now);
     if all.is_empty() {
         return format!("<p class=\"well\">{}</p>", Text(texts.all_well));
     }
     let mut html = format!("<section class=\"trouble\"><h2>{}</h2><ul>", Text(texts.attention));
-    let end = match texts.language {
+    let full_stop = match texts.language {
         Language::Chinese | Language::Japanese => "。",
         _ => ". ",
     };
-    for one in &all {
-        let link = match &one.subject {
+    for alert in &all {
+        let link = match &alert.subject {
             AlertSubject::Node { id, .. } => format!("machines/{}", UrlPart(id.as_str())),
             AlertSubject::App(id) => format!("apps{}", UrlPart(id.as_str())),
             AlertSubject::Job(name) => format!("jobs/{}", UrlPart(name.as_str())),
         };
-        let (what, remedy) = describe(texts, one.kind);
+        let (what, remedy) = describe(texts, alert.kind);
         add!(
             html,
-            "<li><a href=\"/ui/{link}\">{}</a>: {}{end}{}</li>",
-            Text(one.subject.name()),
+            "<li><a href=\"/ui/{link}\">{}</a>: {}{full_stop}{}</li>",
+            Text(alert.subject.name()),
             Text(what),
             Text(remedy)
         );
@@ -44,8 +44,8 @@ pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
         AlertKind::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
         AlertKind::Storage => (texts.storage_damaged, texts.network_broken_remedy),
         AlertKind::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
-        AlertKind::AppFails { machines } => {
-            return (texts.fails_on.replace("{n}", &machines.to_string()), texts.fails_remedy);
+        AlertKind::AppFails { machines: node_count } => {
+            return (texts.fails_on.replace("{n}", &node_count.to_string()), texts.fails_remedy);
         }
         AlertKind::AppPending { for_secret: false } | AlertKind::JobPending => {
             (texts.waits_for_place, texts.waits_remedy)

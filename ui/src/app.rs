@@ -6,15 +6,15 @@ use crate::{ClusterSnapshot, Request, View, instances, pending, versions};
 use bramble_core::model::{AppId, AppRecord, Role};
 use bramble_core::services::{self, PortExposure, name_of};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> Option<View> {
-    let (record, texts) = (seen.state.apps.get(id)?, request.texts);
-    let mut html = format!("<p>{}</p>", Text(status(seen, texts, record)));
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> Option<View> {
+    let (record, texts) = (snapshot.state.apps.get(id)?, request.texts);
+    let mut html = format!("<p>{}</p>", Text(status(snapshot, texts, record)));
     if request.may(Role::Operate, id.as_str()) {
-        html += &actions(seen, request, record);
+        html += &actions(snapshot, request, record);
     }
-    html += &pending::list(seen, request, record);
-    html += &instances::table(seen, request, record);
-    html += &addresses(seen, request, id);
+    html += &pending::list(snapshot, request, record);
+    html += &instances::table(snapshot, request, record);
+    html += &addresses(snapshot, request, id);
     let part = UrlPart(id.as_str());
     add!(
         html,
@@ -24,13 +24,13 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> Opti
         Text(texts.usage),
         Text(texts.logs)
     );
-    let runs = seen.state.counts(id).running >= record.app.instances;
+    let runs = snapshot.state.counts(id).running >= record.app.instances;
     html += &instances::exited_tasks(request, record, runs);
     html += &versions::list(request, record);
     Some(View::new(id.as_str(), html))
 }
 
-fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
+fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let (texts, id) = (request.texts, &record.app.id);
     if record.app.pod.is_some() {
         let remove = Action {
@@ -45,7 +45,7 @@ fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) 
     let path = format!("/v2/apps{}", UrlPart(id.as_str()));
     let action = |label, method, suffix: &str, body: &str, confirm: Option<&str>| {
         let (path, body) = (format!("{path}{suffix}"), body.to_string());
-        Action { label, method, path, body, confirm: confirm.map(|asks| format!("{id}: {asks}")) }
+        Action { label, method, path, body, confirm: confirm.map(|prompt| format!("{id}: {prompt}")) }
             .to_string()
     };
     let count = format!(
@@ -71,11 +71,11 @@ fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) 
     );
     html += &action(texts.destroy, "DELETE", "", "", Some(texts.destroy_asks));
     for deployment in
-        seen.state.deployments_touching(id).filter(|_| seen.state.staged_rollout(id).is_some())
+        snapshot.state.deployments_touching(id).filter(|_| snapshot.state.staged_rollout(id).is_some())
     {
-        for (label, verb) in [(texts.promote, "promote"), (texts.withdraw, "withdraw")] {
+        for (label, operation) in [(texts.promote, "promote"), (texts.withdraw, "withdraw")] {
             let path =
-                format!("/v1/bramble/deployments/{}/{verb}", UrlPart(deployment.id.as_str()));
+                format!("/v1/bramble/deployments/{}/{operation}", UrlPart(deployment.id.as_str()));
             let action = Action { label, method: "POST", path, body: String::new(), confirm: None };
             add!(html, "{action}");
         }
@@ -84,17 +84,17 @@ fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) 
 }
 
 /// Renders the app's addresses: its cluster DNS name, service ports and virtual hosts.
-fn addresses(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> String {
+fn addresses(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> String {
     let mut html =
         format!("<p>{}: <code>{}</code>", Text(request.texts.address), Text(name_of(id)));
     let mut link = |url: String| {
         add!(html, " <a href=\"{}\" rel=\"noreferrer\">{}</a>", Text(&url), Text(&url));
     };
-    for port in services::ports_of(seen.state, id) {
-        let answers = |number: &u16| !port.taken.contains_key(number);
+    for port in services::ports_of(snapshot.state, id) {
+        let is_served = |number: &u16| !port.taken.contains_key(number);
         if port.options.open_to == PortExposure::Network {
             port.numbers()
-                .filter(answers)
+                .filter(is_served)
                 .for_each(|number| link(format!("http://{}:{number}/", request.host)));
         }
         let hosts = port.http.iter().flat_map(|route| &route.hosts);

@@ -21,7 +21,7 @@ pub fn status_indicator(
     instance: &Instance,
     task: &Task,
 ) -> StatusIndicator {
-    let of = |class, sign, word| StatusIndicator { class, symbol: sign, label: word };
+    let of = |class, sign, label| StatusIndicator { class, symbol: sign, label };
     match task.state {
         _ if instance.goal != Goal::Running => of("stops", "&#9662;", texts.stopping),
         _ if state.away.contains_key(&task.agent_id) => of("bad", "?", texts.unreachable),
@@ -33,18 +33,18 @@ pub fn status_indicator(
     }
 }
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let found: Vec<&AppRecord> = seen
+    let found: Vec<&AppRecord> = snapshot
         .state
         .apps
         .values()
         .filter(|record| pager::matches_search(record, request.search))
         .collect();
     let mut html = pager::search(request, texts.search_hint);
-    html += &group_actions(seen, request);
+    html += &group_actions(snapshot, request);
     if found.is_empty() {
-        let text = if seen.state.apps.is_empty() { texts.no_apps } else { texts.none_found };
+        let text = if snapshot.state.apps.is_empty() { texts.no_apps } else { texts.none_found };
         add!(html, "<p>{} <a href=\"/ui/create\">{}</a></p>", Text(text), Text(texts.create));
         return View::new(texts.apps, html);
     }
@@ -53,22 +53,22 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let (rows, pages) = pager::page(request, &found);
     for record in rows {
         let app = &record.app;
-        let counts = seen.state.counts(&app.id);
+        let counts = snapshot.state.counts(&app.id);
         add!(html, "<tr><td>{}", path(app.id.as_str()));
         for (name, value) in &app.labels {
             let label = format!("{name}={value}");
-            let shown: String = label.chars().take(LABEL_CHARS_MAX).collect();
+            let truncated: String = label.chars().take(LABEL_CHARS_MAX).collect();
             add!(
                 html,
                 " <a class=\"label\" href=\"/ui/apps?q={}\">{}</a>",
                 UrlPart(&label),
-                Text(shown)
+                Text(truncated)
             );
         }
         add!(
             html,
             "</td><td>{}</td><td>{} {} {}</td><td>{}</td><td>{}</td></tr>",
-            Text(status(seen, texts, record)),
+            Text(status(snapshot, texts, record)),
             counts.running,
             Text(texts.of),
             app.instances,
@@ -81,13 +81,13 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
 }
 
 /// Renders the group actions if the search query is a group path.
-fn group_actions(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
+fn group_actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let group = request.search.trim_end_matches('/');
     let is_group =
         group.len() > 1 && request.search.starts_with('/') && request.search.ends_with('/');
     let within =
         |id: &AppId| id.as_str().strip_prefix(group).is_some_and(|rest| rest.starts_with('/'));
-    let count = seen.state.apps.keys().filter(|id| within(id)).count();
+    let count = snapshot.state.apps.keys().filter(|id| within(id)).count();
     if !is_group || count == 0 || !request.may(Role::Operate, group) {
         return String::new();
     }
@@ -121,15 +121,15 @@ fn path(id: &str) -> String {
     html
 }
 
-pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> String {
-    let (state, id) = (seen.state, &record.app.id);
+pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> String {
+    let (state, id) = (snapshot.state, &record.app.id);
     // The reason a deployment is stuck is more useful than the status "deploying".
-    let concern = bramble_core::alerts::app_alert(state, record, seen.now);
+    let concern = bramble_core::alerts::app_alert(state, record, snapshot.now);
     if let Some(concern) = concern.filter(|_| record.app.instances > 0) {
         return alerts::describe(texts, concern).0;
     }
     let counts = state.counts(id);
-    let word = match () {
+    let label = match () {
         () if state.deployments_touching(id).next().is_some() => texts.deploying,
         () if record.sleeps => texts.asleep,
         () if record.app.instances == 0 => texts.suspended,
@@ -137,7 +137,7 @@ pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> S
         () if counts.running < record.app.instances => texts.waiting,
         () => texts.running,
     };
-    word.into()
+    label.into()
 }
 
 /// Formats millicores as a decimal number of cores.

@@ -16,19 +16,19 @@ pub struct Line<'a> {
 
 /// Renders a line chart from `begin` to `end`. Points more than `gap` seconds apart are not joined.
 pub fn line(line: &Line<'_>, begin: u64, end: u64, gap: u64) -> String {
-    let Line { name, points, format_value: shown } = line;
+    let Line { name, points, format_value } = line;
     let last = points.last().map_or(0.0, |(_, value)| *value);
-    let most = points.iter().fold(0.0_f64, |most, (_, value)| most.max(*value));
-    let label = format!("{name}: {} (<= {})", shown(last), shown(most));
+    let peak = points.iter().fold(0.0_f64, |peak, (_, value)| peak.max(*value));
+    let label = format!("{name}: {} (<= {})", format_value(last), format_value(peak));
     let mut html = format!(
         "<figure><figcaption>{} <b>{}</b> <small>&le; {}</small></figcaption>\
          <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"{}\">",
         Text(name),
-        Text(shown(last)),
-        Text(shown(most)),
+        Text(format_value(last)),
+        Text(format_value(peak)),
         Text(label)
     );
-    let (span, scale) = (end.saturating_sub(begin).max(1), if most > 0.0 { most } else { 1.0 });
+    let (span, scale) = (end.saturating_sub(begin).max(1), if peak > 0.0 { peak } else { 1.0 });
     let mut path = String::new();
     let mut before = None;
     for (at, value) in *points {

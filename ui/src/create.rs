@@ -125,7 +125,7 @@ fn rows(
     map: &str,
     fields: &[(&str, &str, &str)],
 ) -> String {
-    let place = match map {
+    let data_attribute = match map {
         "" => format!("data-list=\"{list}\""),
         map => format!("data-map=\"{map}\""),
     };
@@ -135,7 +135,7 @@ fn rows(
     };
     let fields: String = fields.iter().map(|(label, at, more)| field(label, at, more)).collect();
     format!(
-        "<fieldset class=\"rows\" {place}><legend>{}</legend><template><div class=\"row\">{fields}\
+        "<fieldset class=\"rows\" {data_attribute}><legend>{}</legend><template><div class=\"row\">{fields}\
         <button type=\"button\" data-remove aria-label=\"{}\">&#10005;</button></div></template>\
         <button type=\"button\" data-add>+ {}</button></fieldset>",
         Text(title),

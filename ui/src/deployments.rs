@@ -5,11 +5,11 @@ use crate::texts::Texts;
 use crate::{ClusterSnapshot, Request, View};
 use bramble_core::model::{ActionKind, Deployment, Role};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let mut all: Vec<&Deployment> = seen.state.deployments.values().map(|one| &**one).collect();
+    let mut all: Vec<&Deployment> = snapshot.state.deployments.values().map(|entry| &**entry).collect();
     all.sort_by_key(|deployment| deployment.version);
-    let html: String = all.into_iter().map(|one| section(request, one)).collect();
+    let html: String = all.into_iter().map(|entry| section(request, entry)).collect();
     match html.is_empty() {
         true => View::new(texts.deployments, format!("<p>{}</p>", Text(texts.no_deployments))),
         false => View::new(texts.deployments, html),

@@ -16,7 +16,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         Text(texts.skip),
         Text(texts.home)
     );
-    let here = request.path.split('/').next().unwrap_or_default();
+    let section = request.path.split('/').next().unwrap_or_default();
     for (path, name) in [
         ("apps", texts.apps),
         ("jobs", texts.jobs),
@@ -37,7 +37,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         if !is_seen {
             continue;
         }
-        let current = if here == path { " aria-current=\"page\"" } else { "" };
+        let current = if section == path { " aria-current=\"page\"" } else { "" };
         add!(html, "<a href=\"/ui/{path}\"{current}>{}</a>", Text(name));
     }
     add!(html, "</nav>{}", languages(texts));

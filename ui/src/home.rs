@@ -5,10 +5,10 @@ use crate::nodes::{by_name, meters};
 use crate::{ClusterSnapshot, Request, View, alerts, apps, pager};
 use bramble_core::model::{Agent, AppRecord};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let mut html = alerts::list(seen, request);
-    if seen.state.apps.is_empty() {
+    let mut html = alerts::list(snapshot, request);
+    if snapshot.state.apps.is_empty() {
         add!(
             html,
             "<p>{} <a href=\"/ui/create\">{}</a></p>",
@@ -18,46 +18,46 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     } else {
         html += &pager::search(request, request.texts.search_hint);
     }
-    let agents = by_name(seen);
+    let agents = by_name(snapshot);
     add!(
         html,
         "<div class=\"wide\" tabindex=\"0\"><table class=\"grid\"><thead><tr><th scope=\"col\">{}</th>",
         Text(texts.apps)
     );
     for agent in &agents {
-        let leads = seen.leader.is_some_and(|leader| leader.agent() == agent.id);
-        let leads = match leads {
+        let leader_badge = snapshot.leader.is_some_and(|leader| leader.agent() == agent.id);
+        let leader_badge = match leader_badge {
             true => format!(" <b class=\"leads\">{}</b>", Text(texts.leads)),
             false => String::new(),
         };
-        let leads = match seen.state.draining.contains_key(&agent.id) {
-            true => format!("{leads} <small>{}</small>", Text(texts.draining)),
-            false => leads,
+        let leader_badge = match snapshot.state.draining.contains_key(&agent.id) {
+            true => format!("{leader_badge} <small>{}</small>", Text(texts.draining)),
+            false => leader_badge,
         };
-        let away = if agent.reachable { "" } else { " class=\"away\"" };
+        let unreachable_class = if agent.reachable { "" } else { " class=\"away\"" };
         add!(
             html,
-            "<th scope=\"col\"{away}><a href=\"/ui/machines/{}\">{}</a>{leads}{}</th>",
+            "<th scope=\"col\"{unreachable_class}><a href=\"/ui/machines/{}\">{}</a>{leader_badge}{}</th>",
             UrlPart(agent.id.as_str()),
             Text(&agent.name),
-            meters(seen, request, agent)
+            meters(snapshot, request, agent)
         );
     }
     html += "</tr></thead><tbody>";
-    let found: Vec<&AppRecord> = seen
+    let found: Vec<&AppRecord> = snapshot
         .state
         .apps
         .values()
         .filter(|record| pager::matches_search(record, request.search))
         .collect();
     let (rows, pages) = pager::page(request, &found);
-    rows.iter().for_each(|record| html += &row(seen, request, record, &agents));
+    rows.iter().for_each(|record| html += &row(snapshot, request, record, &agents));
     html += "</tbody></table></div>";
     View::new(texts.home, html + &pages)
 }
 
 fn row(
-    seen: ClusterSnapshot<'_>,
+    snapshot: ClusterSnapshot<'_>,
     request: Request<'_>,
     record: &AppRecord,
     agents: &[&Agent],
@@ -65,7 +65,7 @@ fn row(
     let id = record.app.id.as_str();
     let mut html =
         format!("<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th>", UrlPart(id), Text(id));
-    let tasks: Vec<_> = seen
+    let tasks: Vec<_> = snapshot
         .state
         .instances_of(&record.app.id)
         .filter_map(|instance| Some((instance, instance.task.as_ref()?)))
@@ -73,7 +73,7 @@ fn row(
     for agent in agents {
         html += "<td>";
         for (instance, task) in tasks.iter().filter(|(_, task)| task.agent_id == agent.id) {
-            let mark = apps::status_indicator(request.texts, seen.state, instance, task);
+            let mark = apps::status_indicator(request.texts, snapshot.state, instance, task);
             add!(
                 html,
                 "<i class=\"{}\" title=\"{}\" role=\"img\" aria-label=\"{}\">{}</i>",

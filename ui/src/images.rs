@@ -38,7 +38,7 @@ pub fn list(
     let mut html = TableHead(&head).to_string();
     for image in images {
         let name = |id: &String| names.get(id).cloned().unwrap_or_else(|| id.clone());
-        let machines: Vec<String> = image.agents.iter().map(name).collect();
+        let nodes: Vec<String> = image.agents.iter().map(name).collect();
         let digest: String = image.digest.chars().take(DIGEST_CHARS).collect();
         let remove = Action {
             label: texts.remove,
@@ -55,7 +55,7 @@ pub fn list(
             size(image.size_bytes),
             Text(&image.digest),
             Text(digest),
-            Text(machines.join(", "))
+            Text(nodes.join(", "))
         );
     }
     html + TABLE_END

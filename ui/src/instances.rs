@@ -7,14 +7,14 @@ use crate::texts::Texts;
 use crate::{ClusterSnapshot, Request};
 use bramble_core::model::{AppRecord, Instance, Role, Task, TaskExit, TaskId};
 
-pub fn table(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
+pub fn table(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let head =
         [texts.status, texts.machine, texts.address, texts.age, texts.restarts, texts.last_end, ""];
     let mut html = TableHead(&head).to_string();
-    for instance in seen.state.instances_of(&record.app.id) {
+    for instance in snapshot.state.instances_of(&record.app.id) {
         match &instance.task {
-            Some(task) => html += &row(seen, request, record, instance, task),
+            Some(task) => html += &row(snapshot, request, record, instance, task),
             None => add!(
                 html,
                 "<tr><td><i class=\"starts\" aria-hidden=\"true\">&#8230;</i> {}</td><td></td><td></td><td>{}</td>\
@@ -29,7 +29,7 @@ pub fn table(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord
 }
 
 fn row(
-    seen: ClusterSnapshot<'_>,
+    snapshot: ClusterSnapshot<'_>,
     request: Request<'_>,
     record: &AppRecord,
     instance: &Instance,
@@ -37,12 +37,12 @@ fn row(
 ) -> String {
     let (texts, id) = (request.texts, record.app.id.as_str());
     // Label each instance's version while two versions run side by side.
-    let config = |one: &Instance| seen.state.app_of(one).map(|app| app.last_config_change);
+    let config = |item: &Instance| snapshot.state.app_of(item).map(|app| app.last_config_change);
     let new = Some(record.app.last_config_change);
-    let is_mixed = seen.state.instances_of(&record.app.id).any(|one| config(one) != new);
+    let is_mixed = snapshot.state.instances_of(&record.app.id).any(|item| config(item) != new);
     let name = if config(instance) == new { texts.new_version } else { texts.old_version };
     let version = is_mixed.then_some(name);
-    let mark = status_indicator(texts, seen.state, instance, task);
+    let mark = status_indicator(texts, snapshot.state, instance, task);
     let mut html = format!(
         "<tr><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}",
         mark.class,
@@ -74,9 +74,9 @@ fn row(
         last_exit(texts, record, instance)
     );
     if request.may(Role::Operate, id) {
-        let named = |container: &str| task.id.of_container(container);
+        let container_task_id = |container: &str| task.id.of_container(container);
         let containers = record.app.pod.iter().flat_map(|pod| &pod.containers);
-        let mut tasks: Vec<TaskId> = containers.filter_map(|one| named(&one.name)).collect();
+        let mut tasks: Vec<TaskId> = containers.filter_map(|item| container_task_id(&item.name)).collect();
         if tasks.is_empty() {
             tasks.push(task.id.clone());
         }
@@ -104,12 +104,12 @@ fn row(
 
 /// Returns the exit message of the instance's previous task.
 fn last_exit(texts: &Texts, record: &AppRecord, instance: &Instance) -> String {
-    let own = |end: &&TaskExit| end.task_id.instance().as_ref() == Some(&instance.id);
+    let of_instance = |exit: &&TaskExit| exit.task_id.instance().as_ref() == Some(&instance.id);
     record
         .ends
         .iter()
-        .rfind(own)
-        .map(|end| describe(texts, end.reason, &end.message))
+        .rfind(of_instance)
+        .map(|exit| describe(texts, exit.reason, &exit.message))
         .unwrap_or_default()
 }
 
@@ -128,18 +128,18 @@ pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> Str
     let texts = request.texts;
     let open = if runs { "" } else { " open" };
     let mut html = format!("<details{open}><summary>{}</summary><ul>", Text(texts.ended));
-    for end in record.ends.iter().rev() {
+    for exit in record.ends.iter().rev() {
         add!(
             html,
             "<li>{} {}: {} <a href=\"/ui/api/v1/bramble/tasks/{}/logs\">{}</a>",
-            Since(end.at),
-            Text(&end.host),
-            describe(texts, end.reason, &end.message),
-            UrlPart(end.task_id.as_str()),
+            Since(exit.at),
+            Text(&exit.host),
+            describe(texts, exit.reason, &exit.message),
+            UrlPart(exit.task_id.as_str()),
             Text(texts.logs)
         );
-        if !end.last_words.is_empty() {
-            add!(html, "<pre>{}</pre>", Text(&end.last_words));
+        if !exit.last_words.is_empty() {
+            add!(html, "<pre>{}</pre>", Text(&exit.last_words));
         }
         html += "</li>";
     }

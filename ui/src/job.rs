@@ -10,28 +10,28 @@ use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::JobView;
 use serde_json::{Value, to_string, to_string_pretty, to_value};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &JobName) -> Option<View> {
-    let (record, texts) = (seen.state.jobs.get(name)?, request.texts);
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &JobName) -> Option<View> {
+    let (record, texts) = (snapshot.state.jobs.get(name)?, request.texts);
     let mut html = String::new();
     if request.may(Role::Operate, name.path().as_str()) {
-        html += &actions(request, seen, record);
+        html += &actions(request, snapshot, record);
     }
     html += "<dl>";
     for (label, value) in [
-        (texts.status, Text(status(seen, texts, record)).to_string()),
+        (texts.status, Text(status(snapshot, texts, record)).to_string()),
         (texts.starts, trigger(texts, record)),
         (texts.next_start, next(record)),
         (texts.command, format!("<code>{}</code>", Text(command(record)))),
         (texts.description, Text(&record.job.description).to_string()),
         (texts.owner, Text(&record.job.owner).to_string()),
-        (texts.releases, children(seen, name)),
+        (texts.releases, children(snapshot, name)),
     ] {
         if !value.is_empty() {
             add!(html, "<dt>{}</dt><dd>{value}</dd>", Text(label));
         }
     }
     html += "</dl>";
-    html += &runs(seen, request, record);
+    html += &runs(snapshot, request, record);
     let definition = definition(request, record);
     add!(html, "<details><summary>{}</summary>{definition}</details>", Text(texts.definition));
     Some(View::new(name.as_str(), html))
@@ -61,9 +61,9 @@ fn definition(request: Request<'_>, record: &JobRecord) -> String {
 }
 
 /// Renders links to the jobs that depend on this job.
-fn children(seen: ClusterSnapshot<'_>, name: &JobName) -> String {
+fn children(snapshot: ClusterSnapshot<'_>, name: &JobName) -> String {
     let waits = |record: &&JobRecord| matches!(&record.job.trigger, Trigger::Parents(parents) if parents.contains(name));
-    let names = seen.state.jobs.values().map(|record| &**record).filter(waits);
+    let names = snapshot.state.jobs.values().map(|record| &**record).filter(waits);
     let link = |record: &JobRecord| {
         let name = record.job.name.as_str();
         format!("<a href=\"/ui/jobs/{}\">{}</a>", UrlPart(name), Text(name))
@@ -71,11 +71,11 @@ fn children(seen: ClusterSnapshot<'_>, name: &JobName) -> String {
     names.map(link).collect::<Vec<_>>().join(", ")
 }
 
-fn actions(request: Request<'_>, seen: ClusterSnapshot<'_>, record: &JobRecord) -> String {
+fn actions(request: Request<'_>, snapshot: ClusterSnapshot<'_>, record: &JobRecord) -> String {
     let (texts, name) = (request.texts, record.job.name.as_str());
     let path = format!("/v1/bramble/jobs/{}", UrlPart(name));
     let mut html = format!("<div class=\"actions\">{}", run_now(texts, name));
-    if !seen.state.runs_of(&record.job.name).is_empty() {
+    if !snapshot.state.runs_of(&record.job.name).is_empty() {
         let kill = Action {
             label: texts.kill,
             method: "DELETE",
@@ -108,32 +108,32 @@ fn actions(request: Request<'_>, seen: ClusterSnapshot<'_>, record: &JobRecord) 
     html
 }
 
-fn runs(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
+fn runs(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
     let texts = request.texts;
     let head = [texts.status, texts.due, texts.started, texts.took, texts.tries, texts.machine, ""];
     let mut html = format!("<h2>{}</h2>{}", Text(texts.runs), TableHead(&head));
-    let mut present = seen.state.runs_of(&record.job.name);
-    present.sort_by_key(|one| std::cmp::Reverse(one.owner.run().map(|run| run.due)));
-    present.into_iter().for_each(|one| html += &active(seen, request, one));
+    let mut present = snapshot.state.runs_of(&record.job.name);
+    present.sort_by_key(|instance| std::cmp::Reverse(instance.owner.run().map(|run| run.due)));
+    present.into_iter().for_each(|instance| html += &active(snapshot, request, instance));
     record.runs.iter().rev().for_each(|run| html += &past(request, run));
     html + TABLE_END
 }
 
-fn active(seen: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instance) -> String {
+fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instance) -> String {
     let (texts, Some(run)) = (request.texts, instance.owner.run()) else { return String::new() };
     let task = instance.task.as_ref();
     let runs = task.filter(|task| task.state == TaskState::Running);
-    let (sign, word) = match (runs, task) {
+    let (sign, label) = match (runs, task) {
         (Some(_), _) => ("&#9679;", texts.running),
         (None, Some(_)) => ("&#8230;", texts.staging),
         (None, None) => ("&#8230;", texts.waiting),
     };
     let mut html =
-        format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(word));
-    let waits = || run_pending_reason(seen.state, seen.offers.to_vec(), instance, seen.now);
-    let told = task.map_or_else(waits, |task| task.message.clone());
-    if !told.is_empty() {
-        add!(html, "<br><small>{}</small>", Text(told));
+        format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(label));
+    let waits = || run_pending_reason(snapshot.state, snapshot.offers.to_vec(), instance, snapshot.now);
+    let message = task.map_or_else(waits, |task| task.message.clone());
+    if !message.is_empty() {
+        add!(html, "<br><small>{}</small>", Text(message));
     }
     let started = run.started.or(task.and_then(|task| task.started_at));
     add!(

@@ -19,15 +19,15 @@ const NAME_CHARS: usize = 22;
 
 /// Renders the matching jobs that have parents or children. Returns an empty string if there are
 /// none or too many.
-pub fn render(seen: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
+pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
     let links: Vec<(&JobName, &JobName)> = found.iter().flat_map(|record| links(record)).collect();
-    let named: BTreeSet<&JobName> = links.iter().flat_map(|(one, other)| [*one, *other]).collect();
-    if named.is_empty() || named.len() > JOBS_MAX {
+    let names: BTreeSet<&JobName> = links.iter().flat_map(|(source, other)| [*source, *other]).collect();
+    if names.is_empty() || names.len() > JOBS_MAX {
         return String::new();
     }
-    let columns = columns(&named, &links);
+    let columns = columns(&names, &links);
     let mut rows: BTreeMap<usize, usize> = BTreeMap::new();
-    let places: BTreeMap<&JobName, (usize, usize)> = columns
+    let positions: BTreeMap<&JobName, (usize, usize)> = columns
         .iter()
         .map(|(name, column)| {
             let row = rows.entry(*column).or_default();
@@ -44,7 +44,7 @@ pub fn render(seen: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>
         Text(texts.who_waits)
     );
     for (parent, child) in &links {
-        let (Some((x, y)), Some((to_x, to_y))) = (places.get(parent), places.get(child)) else {
+        let (Some((x, y)), Some((to_x, to_y))) = (positions.get(parent), positions.get(child)) else {
             continue;
         };
         let (x, y, to_y) = (x + WIDTH, y + HEIGHT / 2, to_y + HEIGHT / 2);
@@ -64,8 +64,8 @@ pub fn render(seen: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>
             ),
         }
     }
-    for (name, (x, y)) in &places {
-        let last = seen.state.jobs.get(*name).and_then(|record| record.counts.last_succeeded());
+    for (name, (x, y)) in &positions {
+        let last = snapshot.state.jobs.get(*name).and_then(|record| record.counts.last_succeeded());
         let class = match last {
             None => "stops",
             Some(true) => "good",
@@ -99,17 +99,17 @@ fn links(record: &JobRecord) -> Vec<(&JobName, &JobName)> {
 
 /// Returns each job's column: the length of the longest path to it.
 fn columns<'a>(
-    named: &BTreeSet<&'a JobName>,
+    names: &BTreeSet<&'a JobName>,
     links: &[(&'a JobName, &'a JobName)],
 ) -> BTreeMap<&'a JobName, usize> {
-    let mut columns: BTreeMap<&JobName, usize> = named.iter().map(|name| (*name, 0)).collect();
+    let mut columns: BTreeMap<&JobName, usize> = names.iter().map(|name| (*name, 0)).collect();
     // The graph is acyclic, so this converges. The bound guards against invalid state.
-    for _ in 0..named.len() {
+    for _ in 0..names.len() {
         let mut moved = false;
         for (parent, child) in links {
-            let least = columns[parent] + 1;
-            if columns[child] < least {
-                columns.insert(child, least);
+            let min_column = columns[parent] + 1;
+            if columns[child] < min_column {
+                columns.insert(child, min_column);
                 moved = true;
             }
         }

@@ -10,18 +10,18 @@ use std::sync::Arc;
 /// Maximum number of characters shown from a command.
 const COMMAND_CHARS_MAX: usize = 60;
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let word = request.search.to_lowercase();
+    let query = request.search.to_lowercase();
     let fits = |record: &&Arc<JobRecord>| {
         let job = &record.job;
-        let has = |text: &str| text.to_lowercase().contains(&word);
+        let has = |text: &str| text.to_lowercase().contains(&query);
         job.trigger != Trigger::Single && (has(job.name.as_str()) || has(&job.command))
     };
-    let found: Vec<&Arc<JobRecord>> = seen.state.jobs.values().filter(fits).collect();
+    let found: Vec<&Arc<JobRecord>> = snapshot.state.jobs.values().filter(fits).collect();
     let mut html = pager::search(request, texts.jobs_hint);
     if found.is_empty() {
-        let text = if word.is_empty() { texts.no_jobs } else { texts.none_found };
+        let text = if query.is_empty() { texts.no_jobs } else { texts.none_found };
         add!(html, "<p>{}</p>", Text(text));
     } else {
         let head = [
@@ -35,25 +35,25 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         ];
         html += &TableHead(&head).to_string();
         let (rows, pages) = pager::page(request, &found);
-        rows.iter().for_each(|record| html += &row(seen, request, record));
+        rows.iter().for_each(|record| html += &row(snapshot, request, record));
         html += TABLE_END;
         html += &pages;
     }
-    html += &job_graph::render(seen, texts, &found);
+    html += &job_graph::render(snapshot, texts, &found);
     if request.may(Role::Operate, "/") {
         add!(html, "<section><h2>{}</h2>{}</section>", Text(texts.new_job), form(texts));
     }
     View::new(texts.jobs, html)
 }
 
-fn row(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
+fn row(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
     let (texts, name) = (request.texts, &record.job.name);
     let command: String = command(record).chars().take(COMMAND_CHARS_MAX).collect();
     let mut html = format!(
         "<tr><td><a href=\"/ui/jobs/{}\">{}</a></td><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>",
         UrlPart(name.as_str()),
         Text(name),
-        Text(status(seen, texts, record)),
+        Text(status(snapshot, texts, record)),
         trigger(texts, record),
         next(record),
         last(texts, record),
@@ -76,8 +76,8 @@ pub fn run_now<'a>(texts: &'a Texts, name: &str) -> Action<'a> {
 }
 
 /// Returns the job's current status.
-pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &JobRecord) -> String {
-    let runs = seen.state.runs_of(&record.job.name);
+pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &JobRecord) -> String {
+    let runs = snapshot.state.runs_of(&record.job.name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
     match (running, runs.len()) {
         (0, 0) if record.job.disabled => texts.switched_off.into(),
@@ -91,10 +91,10 @@ pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &JobRecord) -> S
 /// Renders the job's trigger, with links to its parent jobs.
 pub fn trigger(texts: &Texts, record: &JobRecord) -> String {
     match &record.job.trigger {
-        Trigger::Schedule(own) => {
+        Trigger::Schedule(job_schedule) => {
             let mut html = format!("<code>{}</code>", Text(schedule(record)));
-            if !own.zone.is_empty() {
-                add!(html, " {}", Text(&own.zone));
+            if !job_schedule.zone.is_empty() {
+                add!(html, " {}", Text(&job_schedule.zone));
             }
             html
         }
@@ -120,14 +120,14 @@ fn last(texts: &Texts, record: &JobRecord) -> String {
 
 /// Renders a run's outcome as a coloured symbol and a label.
 pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
-    let (class, sign, word) = match outcome {
+    let (class, sign, label) = match outcome {
         Outcome::Succeeded => ("good", "&#10003;", texts.succeeded),
         Outcome::Failed => ("bad", "&#10005;", texts.failed),
         Outcome::Killed => ("stops", "&#9662;", texts.killed),
         Outcome::Unknown => ("bad", "?", texts.unknown_end),
         Outcome::Unreported => ("starts", "&#8230;", texts.unreported),
     };
-    format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(word))
+    format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(label))
 }
 
 /// Returns the job's image, command and arguments as one line.
@@ -135,8 +135,8 @@ pub fn command(record: &JobRecord) -> String {
     let job = &record.job;
     let docker = job.app.container.as_ref().and_then(|container| container.docker.as_ref());
     let image = docker.map_or("", |docker| docker.image.as_str());
-    let words = [image, &job.command].into_iter().chain(job.arguments.iter().map(String::as_str));
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+    let parts = [image, &job.command].into_iter().chain(job.arguments.iter().map(String::as_str));
+    parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// Renders a form with the common job fields. Other fields require the API.

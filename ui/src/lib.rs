@@ -84,13 +84,13 @@ pub struct Request<'a> {
 
 impl Request<'_> {
     /// Whether the user has at least this role at `path`.
-    pub fn may(&self, grade: Role, path: &str) -> bool {
-        self.user.is_none_or(|(_, rights)| role_at(rights, path) >= Some(grade))
+    pub fn may(&self, role: Role, path: &str) -> bool {
+        self.user.is_none_or(|(_, permissions)| role_at(permissions, path) >= Some(role))
     }
 
     /// Whether the user has at least this role in any group.
-    pub fn may_somewhere(&self, grade: Role) -> bool {
-        self.user.is_none_or(|(_, rights)| rights.values().any(|given| *given >= grade))
+    pub fn may_somewhere(&self, role: Role) -> bool {
+        self.user.is_none_or(|(_, permissions)| permissions.values().any(|granted| *granted >= role))
     }
 }
 
@@ -116,24 +116,24 @@ pub fn not_found(texts: &Texts) -> View {
 }
 
 /// Renders the view at the request's path, or returns `None` if there is none.
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> Option<View> {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> Option<View> {
     let path = request.path.trim_matches('/');
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     match (first, rest) {
-        ("", "") => Some(home::view(seen, request)),
-        ("apps", "") => Some(apps::view(seen, request)),
-        ("apps", id) => app::view(seen, request, &AppId::new(format!("/{id}"))),
+        ("", "") => Some(home::view(snapshot, request)),
+        ("apps", "") => Some(apps::view(snapshot, request)),
+        ("apps", id) => app::view(snapshot, request, &AppId::new(format!("/{id}"))),
         ("create", "") => Some(create::view(request)),
-        ("deployments", "") => Some(deployments::view(seen, request)),
-        ("jobs", "") => Some(jobs::view(seen, request)),
-        ("jobs", name) => job::view(seen, request, &JobName::new(name)),
-        ("machines", "") => Some(nodes::view(seen, request)),
-        ("machines", id) => node::view(seen, request, &AgentId::new(id)),
+        ("deployments", "") => Some(deployments::view(snapshot, request)),
+        ("jobs", "") => Some(jobs::view(snapshot, request)),
+        ("jobs", name) => job::view(snapshot, request, &JobName::new(name)),
+        ("machines", "") => Some(nodes::view(snapshot, request)),
+        ("machines", id) => node::view(snapshot, request, &AgentId::new(id)),
         ("images", "") => Some(images::view(request)),
         ("volumes", "") => Some(volumes::view(request)),
-        ("secrets", "") => Some(secrets::view(seen, request)),
+        ("secrets", "") => Some(secrets::view(snapshot, request)),
         ("events", "") => Some(events::view(request)),
-        ("settings", "") => Some(settings::view(seen, request)),
+        ("settings", "") => Some(settings::view(snapshot, request)),
         ("terminal", task) if !task.is_empty() => Some(terminal::view(request, task)),
         _ => None,
     }

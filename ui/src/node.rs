@@ -5,36 +5,36 @@ use crate::nodes::{meters, status};
 use crate::{ClusterSnapshot, Request, View, apps};
 use bramble_core::model::{Agent, AgentId, Role, Vitals};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> Option<View> {
-    let (agent, texts) = (seen.state.agents.get(id)?, request.texts);
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> Option<View> {
+    let (agent, texts) = (snapshot.state.agents.get(id)?, request.texts);
     let mut html = format!(
         "<p>{} {}</p><p>{}</p>",
-        Text(status(seen, request, agent)),
+        Text(status(snapshot, request, agent)),
         Text(&agent.reach.host),
-        meters(seen, request, agent)
+        meters(snapshot, request, agent)
     );
     if request.may(Role::Admin, "/") {
-        html += &actions(seen, request, agent);
+        html += &actions(snapshot, request, agent);
     }
-    html += &tasks(seen, request, id);
+    html += &tasks(snapshot, request, id);
     add!(
         html,
         "<section><h2>{}</h2><div data-part=\"/ui/part/usage/machines/{}\" data-every=\"30\"></div></section>",
         Text(texts.usage),
         UrlPart(id.as_str())
     );
-    if let Some(vitals) = seen.vitals.get(id) {
+    if let Some(vitals) = snapshot.vitals.get(id) {
         html += &hardware(request, vitals);
     }
-    html += &devices(seen, request, id);
-    html += &attributes(seen, request, id);
+    html += &devices(snapshot, request, id);
+    html += &attributes(snapshot, request, id);
     Some(View::new(&*agent.name, html))
 }
 
-fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
+fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let (texts, path) =
         (request.texts, format!("/v1/bramble/agents/{}/drain", UrlPart(agent.id.as_str())));
-    let drain = match seen.state.draining.contains_key(&agent.id) {
+    let drain = match snapshot.state.draining.contains_key(&agent.id) {
         true => Action {
             label: texts.undrain,
             method: "DELETE",
@@ -60,11 +60,11 @@ fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> St
     format!("<div class=\"actions\">{drain}{remove}</div>")
 }
 
-fn tasks(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
+fn tasks(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
     let texts = request.texts;
     let mut html = TableHead(&[texts.apps, texts.status, texts.age]).to_string();
-    for (instance, task) in seen.state.tasks_on(id) {
-        let mark = apps::status_indicator(texts, seen.state, instance, task);
+    for (instance, task) in snapshot.state.tasks_on(id) {
+        let mark = apps::status_indicator(texts, snapshot.state, instance, task);
         add!(
             html,
             "<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}</td>\
@@ -89,16 +89,16 @@ fn hardware(request: Request<'_>, vitals: &Vitals) -> String {
         }
     };
     row(texts.temperature, vitals.temperature_c.map(|degrees| format!("{degrees} °C")));
-    row(texts.undervoltage, vitals.undervoltage.map(|trouble| texts.trouble(trouble).into()));
-    row(texts.throttled, vitals.throttled.map(|trouble| texts.trouble(trouble).into()));
+    row(texts.undervoltage, vitals.undervoltage.map(|occurrence| texts.trouble(occurrence).into()));
+    row(texts.throttled, vitals.throttled.map(|occurrence| texts.trouble(occurrence).into()));
     row(texts.wear, vitals.wear_percent.map(|percent| format!("{percent} %")));
     row(texts.written, vitals.written_gib.map(|gib| format!("{gib} GiB")));
     row(texts.disk_left, vitals.disk_left_mib.map(|mib| format!("{mib} MiB")));
     html + "</dl></section>"
 }
 
-fn devices(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
-    let offer = seen.offers.iter().find(|offer| offer.agent_id == *id);
+fn devices(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
+    let offer = snapshot.offers.iter().find(|offer| offer.agent_id == *id);
     let Some(offer) = offer.filter(|offer| !offer.devices.is_empty()) else { return String::new() };
     let mut html = format!("<details><summary>{}</summary><ul>", Text(request.texts.devices));
     for device in &offer.devices {
@@ -107,11 +107,11 @@ fn devices(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> Str
     html + "</ul></details>"
 }
 
-fn attributes(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
+fn attributes(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
     let (texts, path) = (request.texts, format!("/v1/bramble/agents/{}", UrlPart(id.as_str())));
     let may = request.may(Role::Admin, "/");
     let mut html = format!("<section><h2>{}</h2><ul class=\"plain\">", Text(texts.attributes));
-    for (name, value) in seen.state.attributes_of(id) {
+    for (name, value) in snapshot.state.attributes_of(id) {
         add!(html, "<li><span class=\"label\">{}</span>", Text(format_args!("{name}:{value}")));
         if may {
             let body = serde_json::json!({"attributes": {name: null}}).to_string();

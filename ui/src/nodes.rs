@@ -5,7 +5,7 @@ use crate::html::{TABLE_END, TableHead, Text, UrlPart, add, size};
 use crate::{ClusterSnapshot, Request, View};
 use bramble_core::model::{Agent, Role};
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let head = [
         texts.machine,
@@ -17,25 +17,25 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         texts.disk,
     ];
     let mut html = TableHead(&head).to_string();
-    for agent in by_name(seen) {
-        let temperature = seen.vitals.get(&agent.id).and_then(|vitals| vitals.temperature_c);
+    for agent in by_name(snapshot) {
+        let temperature = snapshot.vitals.get(&agent.id).and_then(|vitals| vitals.temperature_c);
         add!(
             html,
             "<tr><th scope=\"row\"><a href=\"/ui/machines/{}\">{}</a>",
             UrlPart(agent.id.as_str()),
             Text(&agent.name)
         );
-        for (name, value) in seen.state.attributes_of(&agent.id) {
+        for (name, value) in snapshot.state.attributes_of(&agent.id) {
             add!(html, " <small class=\"label\">{}</small>", Text(format_args!("{name}:{value}")));
         }
         add!(
             html,
             "</th><td>{}</td><td>{}</td><td>{}</td>",
-            Text(status(seen, request, agent)),
+            Text(status(snapshot, request, agent)),
             Text(&agent.reach.host),
             temperature.map_or(String::new(), |degrees| format!("{degrees} &deg;C"))
         );
-        for amount in allocations(seen, request, agent) {
+        for amount in allocations(snapshot, request, agent) {
             add!(html, "<td>{}</td>", Text(amount.summary));
         }
         html += "</tr>";
@@ -52,18 +52,18 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
 }
 
 /// Returns all nodes, sorted by name.
-pub fn by_name(seen: ClusterSnapshot<'_>) -> Vec<&Agent> {
-    let mut agents: Vec<&Agent> = seen.state.agents.values().collect();
+pub fn by_name(snapshot: ClusterSnapshot<'_>) -> Vec<&Agent> {
+    let mut agents: Vec<&Agent> = snapshot.state.agents.values().collect();
     agents.sort_by_key(|agent| (&agent.name, &agent.id));
     agents
 }
 
-pub fn status(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> &'static str {
+pub fn status(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> &'static str {
     let texts = request.texts;
     match () {
         () if !agent.reachable => texts.away,
-        () if seen.state.draining.contains_key(&agent.id) => texts.draining,
-        () if seen.leader.is_some_and(|leader| leader.agent() == agent.id) => texts.leads,
+        () if snapshot.state.draining.contains_key(&agent.id) => texts.draining,
+        () if snapshot.leader.is_some_and(|leader| leader.agent() == agent.id) => texts.leads,
         () => texts.running,
     }
 }
@@ -77,15 +77,15 @@ struct ResourceAllocation {
 }
 
 fn allocations(
-    seen: ClusterSnapshot<'_>,
+    snapshot: ClusterSnapshot<'_>,
     request: Request<'_>,
     agent: &Agent,
 ) -> [ResourceAllocation; 3] {
-    let (used, total) = (seen.unfiltered.used_on(&agent.id).resources, &agent.total);
+    let (used, total) = (snapshot.unfiltered.used_on(&agent.id).resources, &agent.total);
     let texts = request.texts;
-    let amount = |name, used: u64, total: u64, shown: fn(u64) -> String| {
-        let words = format!("{} {} {}", shown(used), texts.of, shown(total));
-        ResourceAllocation { name, used, total, summary: words }
+    let amount = |name, used: u64, total: u64, format_value: fn(u64) -> String| {
+        let summary = format!("{} {} {}", format_value(used), texts.of, format_value(total));
+        ResourceAllocation { name, used, total, summary }
     };
     [
         amount(texts.cpus, used.cpus_milli, total.cpus_milli, cores),
@@ -95,12 +95,12 @@ fn allocations(
 }
 
 /// Renders a node's resource allocation as meters.
-pub fn meters(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
+pub fn meters(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let mut html = String::from("<span class=\"meters\">");
-    for ResourceAllocation { name, used, total, summary: words } in
-        allocations(seen, request, agent)
+    for ResourceAllocation { name, used, total, summary: caption } in
+        allocations(snapshot, request, agent)
     {
-        let label = format!("{name}: {words}");
+        let label = format!("{name}: {caption}");
         add!(
             html,
             "<span title=\"{}\"><small>{}</small><meter min=\"0\" max=\"{}\" value=\"{used}\" aria-label=\"{}\"></meter></span>",

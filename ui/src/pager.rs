@@ -11,9 +11,9 @@ const ROWS_PER_PAGE: usize = 100;
 pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     let pages = all.len().div_ceil(ROWS_PER_PAGE).max(1);
     let now = request.page.clamp(1, pages);
-    let shown = &all[(now - 1) * ROWS_PER_PAGE..(now * ROWS_PER_PAGE).min(all.len())];
+    let visible = &all[(now - 1) * ROWS_PER_PAGE..(now * ROWS_PER_PAGE).min(all.len())];
     if pages == 1 {
-        return (shown, String::new());
+        return (visible, String::new());
     }
     let link = |page: usize, name: &str| {
         let (path, search) = (UrlPart(request.path), UrlPart(request.search));
@@ -28,7 +28,7 @@ pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     if now < pages {
         html += &link(now + 1, texts.next);
     }
-    (shown, html + "</nav>")
+    (visible, html + "</nav>")
 }
 
 /// Renders the search box, with `hint` as its placeholder.
@@ -50,15 +50,15 @@ pub fn matches_search(record: &AppRecord, search: &str) -> bool {
     let id = app.id.as_str().to_lowercase();
     let image =
         app.container.as_ref().and_then(|c| c.docker.as_ref()).map(|d| d.image.to_lowercase());
-    let has = |word: &str| {
+    let has = |term: &str| {
         let of_label = |(name, value): (&String, &String)| {
-            format!("{name}={value}").to_lowercase().contains(word)
+            format!("{name}={value}").to_lowercase().contains(term)
         };
-        match word.starts_with('/') {
-            true => id.starts_with(word),
+        match term.starts_with('/') {
+            true => id.starts_with(term),
             false => {
-                id.contains(word)
-                    || image.as_ref().is_some_and(|image| image.contains(word))
+                id.contains(term)
+                    || image.as_ref().is_some_and(|image| image.contains(term))
                     || app.labels.iter().any(of_label)
             }
         }

@@ -7,12 +7,12 @@ use crate::{ClusterSnapshot, Request};
 use bramble_core::model::{AgentId, AppRecord};
 use bramble_core::scheduler::{Reason, forecast_pending};
 
-pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
+pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
-    if !seen.state.instances_of(&record.app.id).any(|instance| instance.is_waiting()) {
+    if !snapshot.state.instances_of(&record.app.id).any(|instance| instance.is_waiting()) {
         return String::new();
     }
-    let outlook = forecast_pending(seen.state, seen.offers.to_vec(), &record.app);
+    let outlook = forecast_pending(snapshot.state, snapshot.offers.to_vec(), &record.app);
     if outlook.unplaced == 0 {
         return String::new();
     }
@@ -21,7 +21,7 @@ pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord)
         Text(texts.no_room.replace("{n}", &outlook.unplaced.to_string()))
     );
     let name = |id: &AgentId| {
-        seen.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
+        snapshot.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
     };
     for (agent, reasons) in &outlook.blockers {
         let reasons: Vec<String> =
@@ -38,7 +38,7 @@ fn describe_reason(texts: &Texts, reason: &Reason) -> String {
     let short = |what: &str, need: String, free: String| {
         format!("{what}: {}", texts.short_of.replace("{need}", &need).replace("{free}", &free))
     };
-    let named = |text: &str, name: &str| text.replace("{name}", name);
+    let with_name = |text: &str, name: &str| text.replace("{name}", name);
     match reason {
         Reason::InsufficientCpus { need_milli, free_milli } => {
             short(texts.cpus, cores(*need_milli), cores(*free_milli))
@@ -52,13 +52,13 @@ fn describe_reason(texts: &Texts, reason: &Reason) -> String {
         Reason::InsufficientGpus { need, free } => short("GPU", need.to_string(), free.to_string()),
         Reason::InsufficientPorts { missing, .. } => {
             let ports: Vec<String> = missing.iter().map(u16::to_string).collect();
-            named(texts.port_taken, &ports.join(", "))
+            with_name(texts.port_taken, &ports.join(", "))
         }
-        Reason::UnfulfilledConstraint { rule } => named(texts.constraint_fails, rule),
-        Reason::SecretMissing { name } => named(texts.secret_missing, name),
-        Reason::NoCorrespondingReservationFound { host } => named(texts.data_is_on, host),
+        Reason::UnfulfilledConstraint { rule } => with_name(texts.constraint_fails, rule),
+        Reason::SecretMissing { name } => with_name(texts.secret_missing, name),
+        Reason::NoCorrespondingReservationFound { host } => with_name(texts.data_is_on, host),
         Reason::AgentMaintenance { .. } => texts.draining.into(),
-        Reason::DeviceMissing { id, .. } => named(texts.device_missing, id),
+        Reason::DeviceMissing { id, .. } => with_name(texts.device_missing, id),
         // Rare reasons use the CLI's untranslated text.
         Reason::UnfulfilledRole { .. }
         | Reason::Forbidden { .. }

@@ -5,17 +5,17 @@ use crate::{ClusterSnapshot, Request, View};
 use bramble_core::model::Role;
 use bramble_protocol::is_cluster_secret;
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = TableHead(&[texts.name, texts.changed, texts.apps, ""]).to_string();
-    for (name, record) in &seen.state.secrets {
+    for (name, record) in &snapshot.state.secrets {
         add!(
             html,
             "<tr><th scope=\"row\">{}</th><td>{}</td><td>",
             Text(name),
             Since(record.changed_at)
         );
-        let (apps, jobs) = seen.state.secret_users(name);
+        let (apps, jobs) = snapshot.state.secret_users(name);
         for id in apps.iter().map(|id| id.as_str()) {
             add!(html, "<a href=\"/ui/apps{}\">{}</a> ", UrlPart(id), Text(id));
         }

@@ -8,14 +8,14 @@ const NEW_PASSWORD: &str =
     "type=\"password\" minlength=\"8\" autocomplete=\"new-password\" required";
 const CURRENT_PASSWORD: &str = "type=\"password\" autocomplete=\"current-password\" required";
 
-pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
+pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = String::new();
     if let Some((name, _)) = request.user {
-        html += &own(seen, request, name);
+        html += &own(snapshot, request, name);
     }
     if request.may(Role::Admin, "/") {
-        html += &users(seen, request);
+        html += &users(snapshot, request);
     }
     add!(
         html,
@@ -36,7 +36,7 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     View::new(texts.settings, html)
 }
 
-fn own(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
+fn own(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
     let texts = request.texts;
     let current = |more| Field { label: texts.current_password, name: "current", attributes: more };
     let password = Form {
@@ -47,7 +47,7 @@ fn own(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
         fields: format!("{}{}", current(CURRENT_PASSWORD), new_password(request)),
         result_field: "",
     };
-    let named =
+    let name_field =
         Field { label: texts.name, name: "token", attributes: "required placeholder=\"ci\"" };
     let days = Field {
         label: texts.days,
@@ -59,10 +59,10 @@ fn own(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
         method: "PUT",
         path: "/v1/bramble/whoami/tokens/{token}".into(),
         body: r#"{"days":"{+days}","currentPassword":"{current}"}"#,
-        fields: format!("{named}{days}{}", current(CURRENT_PASSWORD.trim_end_matches(" required"))),
+        fields: format!("{name_field}{days}{}", current(CURRENT_PASSWORD.trim_end_matches(" required"))),
         result_field: "token",
     };
-    let user = seen.state.users.get(name);
+    let user = snapshot.state.users.get(name);
     let tokens = user.map(|user| tokens(request, "/v1/bramble/whoami", user)).unwrap_or_default();
     format!(
         "<section><h2>{}</h2>{password}<h3>{}</h3><p>{tokens}</p>{token}<p>{}</p></section>",
@@ -92,17 +92,17 @@ fn remove(request: Request<'_>, path: String, what: &str) -> String {
     Action { label, method: "DELETE", path, body: String::new(), confirm }.to_string()
 }
 
-fn users(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
+fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
     let mut html = format!("<section><h2>{}</h2>", Text(texts.users));
-    if !seen.state.users.is_empty() {
+    if !snapshot.state.users.is_empty() {
         add!(html, "{}", TableHead(&[texts.name, texts.rights, texts.tokens, ""]));
-        seen.state.users.iter().for_each(|(name, user)| html += &row(request, name, user));
+        snapshot.state.users.iter().for_each(|(name, user)| html += &row(request, name, user));
         html += TABLE_END;
     }
     let grades: String = [("view", texts.view), ("operate", texts.operate), ("admin", texts.admin)]
         .iter()
-        .map(|(grade, word)| format!("<option value=\"{grade}\">{}</option>", Text(word)))
+        .map(|(role_name, role_label)| format!("<option value=\"{role_name}\">{}</option>", Text(role_label)))
         .collect();
     let name = Field { label: texts.name, name: "name", attributes: "required" };
     let role = format!(
@@ -131,13 +131,13 @@ fn users(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
 fn row(request: Request<'_>, name: &str, user: &User) -> String {
     let texts = request.texts;
     let mut html = format!("<tr><th scope=\"row\">{}</th><td>", Text(name));
-    for (group, grade) in &user.rights {
-        let grade = match grade {
+    for (group, role) in &user.rights {
+        let role = match role {
             Role::View => texts.view,
             Role::Operate => texts.operate,
             Role::Admin => texts.admin,
         };
-        add!(html, "{}: {}<br>", Text(group.as_str()), Text(grade));
+        add!(html, "{}: {}<br>", Text(group.as_str()), Text(role));
     }
     let path = format!("/v1/bramble/users/{}", UrlPart(name));
     let tokens = tokens(request, &path, user);

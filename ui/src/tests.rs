@@ -17,14 +17,14 @@ fn state(name: &str) -> State {
     app.cmd = Some(name.into());
     state.apps.insert(id.clone(), AppRecord::new(app));
     let total = Resources { cpus_milli: 4000, mem_bytes: 1 << 30, disk_bytes: 1 << 33, gpus: 0 };
-    for machine in ["pi-1", name] {
+    for node_name in ["pi-1", name] {
         let agent = Agent {
-            id: AgentId::new(machine),
-            name: machine.into(),
+            id: AgentId::new(node_name),
+            name: node_name.into(),
             total,
             ports: Vec::new(),
             attributes: [(name.to_string(), name.to_string())].into(),
-            reachable: machine == "pi-1",
+            reachable: node_name == "pi-1",
             reach: Default::default(),
         };
         state.agents.insert(agent.id.clone(), agent);
@@ -79,7 +79,7 @@ fn add_jobs(state: &mut State, text: &str) {
 
 fn render_as_admin(state: &State, path: &str, language: Language) -> Option<String> {
     let vitals = BTreeMap::new();
-    let seen = ClusterSnapshot {
+    let snapshot = ClusterSnapshot {
         state,
         unfiltered: state,
         leader: None,
@@ -87,15 +87,15 @@ fn render_as_admin(state: &State, path: &str, language: Language) -> Option<Stri
         vitals: &vitals,
         now: Time(20_000),
     };
-    let rights = Permissions::from([(bramble_core::model::GroupId::root(), Role::Admin)]);
-    render_with_permissions(seen, path, language, &rights)
+    let permissions = Permissions::from([(bramble_core::model::GroupId::root(), Role::Admin)]);
+    render_with_permissions(snapshot, path, language, &permissions)
 }
 
 fn render_with_permissions(
-    seen: ClusterSnapshot<'_>,
+    snapshot: ClusterSnapshot<'_>,
     path: &str,
     language: Language,
-    rights: &Permissions,
+    permissions: &Permissions,
 ) -> Option<String> {
     let request = Request {
         path,
@@ -103,9 +103,9 @@ fn render_with_permissions(
         page: 1,
         host: "pi-1.local",
         texts: language.texts(),
-        user: Some(("joe", rights)),
+        user: Some(("joe", permissions)),
     };
-    view(seen, request).map(|view| frame(&view, request, "1"))
+    view(snapshot, request).map(|view| frame(&view, request, "1"))
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn each_view_shows_its_content() {
 fn buttons_are_hidden_without_permission() {
     let state = state("rack");
     let vitals = BTreeMap::new();
-    let seen = ClusterSnapshot {
+    let snapshot = ClusterSnapshot {
         state: &state,
         unfiltered: &state,
         leader: None,
@@ -161,14 +161,14 @@ fn buttons_are_hidden_without_permission() {
         vitals: &vitals,
         now: Time(5),
     };
-    let rights = |grade| Permissions::from([(bramble_core::model::GroupId::new("/shop"), grade)]);
-    for (grade, path, buttons) in [
+    let permissions = |role| Permissions::from([(bramble_core::model::GroupId::new("/shop"), role)]);
+    for (role, path, buttons) in [
         (Role::View, "apps/shop/web", false),
         (Role::Operate, "apps/shop/web", true),
         (Role::Operate, "machines/pi-1", false),
     ] {
         let html =
-            render_with_permissions(seen, path, Language::English, &rights(grade)).expect("a view");
+            render_with_permissions(snapshot, path, Language::English, &permissions(role)).expect("a view");
         assert_eq!(html.contains("data-method"), buttons, "{path}: {html}");
     }
 }
@@ -181,7 +181,7 @@ fn long_lists_are_paginated() {
         state.apps.insert(id.clone(), AppRecord::new(App::with_defaults(id)));
     }
     let vitals = BTreeMap::new();
-    let seen = ClusterSnapshot {
+    let snapshot = ClusterSnapshot {
         state: &state,
         unfiltered: &state,
         leader: None,
@@ -192,7 +192,7 @@ fn long_lists_are_paginated() {
     let rows = |search: &str, page: usize| {
         let texts = Language::English.texts();
         let request = Request { path: "apps", search, page, host: "pi", texts, user: None };
-        let html = view(seen, request).expect("a view").html;
+        let html = view(snapshot, request).expect("a view").html;
         (html.matches("<tr><td>").count(), html.contains("Next"))
     };
     assert_eq!([1, 3, 9].map(|page| rows("", page)), [(100, true), (51, false), (51, false)]);

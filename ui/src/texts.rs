@@ -46,11 +46,11 @@ impl Language {
 
     /// Returns the first supported language in an `Accept-Language` header, or English.
     pub fn from_accept_language(list: &str) -> Language {
-        let known = |wanted: &str| {
-            let code = wanted.trim().get(..2)?.to_ascii_lowercase();
+        let parse_tag = |tag: &str| {
+            let code = tag.trim().get(..2)?.to_ascii_lowercase();
             Language::ALL.into_iter().find(|language| language.code() == code)
         };
-        list.split(',').find_map(known).unwrap_or(Language::English)
+        list.split(',').find_map(parse_tag).unwrap_or(Language::English)
     }
 }
 
@@ -344,8 +344,8 @@ texts! {
 
 impl Texts {
     /// Returns the label for a hardware condition: never, earlier or now.
-    pub fn trouble(&self, trouble: Occurrence) -> &'static str {
-        match trouble {
+    pub fn trouble(&self, occurrence: Occurrence) -> &'static str {
+        match occurrence {
             Occurrence::Never => self.never,
             Occurrence::Earlier => self.earlier,
             Occurrence::Now => self.now,

@@ -62,7 +62,7 @@ fn history(request: Request<'_>, record: &AppRecord) -> String {
     let mut html = format!("<details><summary>{}</summary><ul>", Text(texts.history));
     for note in record.notes.iter().rev() {
         let who = note.user.as_deref().unwrap_or(texts.this_machine);
-        let by = |deed: &str| format!("{who} ({}): {deed}", note.from);
+        let by = |action: &str| format!("{who} ({}): {action}", note.from);
         let what = match &note.deed {
             AuditEntry::Deployed => by(texts.deployed),
             AuditEntry::TakenBack => by(texts.take_back),

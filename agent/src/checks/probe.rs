@@ -47,8 +47,8 @@ pub(super) async fn tcp(address: SocketAddr) -> Outcome {
 
 /// Succeeds if a GET returns a status from 200 to 399. Redirects are not followed.
 pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
-    let answer = send_request(target).await;
-    match answer.as_ref().map(|bytes| response::first_status(bytes)) {
+    let raw_response = send_request(target).await;
+    match raw_response.as_ref().map(|bytes| response::first_status(bytes)) {
         Ok(Some(200..=399)) => Outcome::success(),
         Ok(Some(100..=199)) if ignore_1xx => Outcome { probed: ProbeOutcome::Ignored, cause: None },
         Ok(Some(status)) => Outcome::failure(format!("received HTTP status {status}")),
@@ -93,8 +93,8 @@ async fn exchange(
     stream.flush().await.map_err(broken)?;
     let mut bytes = Vec::new();
     // Keep the bytes received before a connection error, because the status line comes first.
-    let ended = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await;
-    match ended {
+    let result = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await;
+    match result {
         Err(error) if bytes.is_empty() => Err(broken(error)),
         _ => Ok(bytes),
     }
@@ -122,18 +122,18 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// Serves one connection with `answer` (nothing when empty) and returns the request.
-    async fn serve_once(answer: &'static str) -> (SocketAddr, tokio::task::JoinHandle<String>) {
+    /// Serves one connection with `response` (nothing when empty) and returns the request.
+    async fn serve_once(response: &'static str) -> (SocketAddr, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let served = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut asked = Vec::new();
-            while !asked.ends_with(b"\r\n\r\n") {
-                asked.push(stream.read_u8().await.unwrap());
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
             }
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            String::from_utf8(asked).unwrap()
+            stream.write_all(response.as_bytes()).await.unwrap();
+            String::from_utf8(request).unwrap()
         });
         (address, served)
     }
@@ -154,13 +154,13 @@ mod tests {
             ("HTTP/1.1 20", false, ProbeOutcome::Failure),
             ("", false, ProbeOutcome::Failure),
         ];
-        for (answer, ignore_1xx, expected) in cases {
-            let (address, served) = serve_once(answer).await;
+        for (response, ignore_1xx, expected) in cases {
+            let (address, served) = serve_once(response).await;
             let target = HttpTarget { address, tls: false, path: "/up".into() };
-            assert_eq!(http(&target, ignore_1xx).await.probed, expected, "{answer:?}");
-            let asked = served.await.unwrap();
-            assert!(asked.starts_with("GET /up HTTP/1.1\r\n"), "{asked}");
-            assert!(asked.contains(&format!("Host: {address}\r\n")), "{asked}");
+            assert_eq!(http(&target, ignore_1xx).await.probed, expected, "{response:?}");
+            let request = served.await.unwrap();
+            assert!(request.starts_with("GET /up HTTP/1.1\r\n"), "{request}");
+            assert!(request.contains(&format!("Host: {address}\r\n")), "{request}");
         }
     }
 

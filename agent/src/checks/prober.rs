@@ -99,11 +99,11 @@ impl<P: CommandRunner> Prober<P> {
     }
 
     async fn health(self, index: usize, check: HealthCheck, target: Target) {
-        let began = Instant::now();
-        let mut due = began + initial_delay(&check);
+        let started_at = Instant::now();
+        let mut due = started_at + initial_delay(&check);
         let mut early = self.assignment.spec.probe_early;
         loop {
-            let at = if early { due.min(Instant::now() + early_probe_delay(began)) } else { due };
+            let at = if early { due.min(Instant::now() + early_probe_delay(started_at)) } else { due };
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
@@ -124,19 +124,19 @@ impl<P: CommandRunner> Prober<P> {
     /// Probes until the task is ready: Marathon runs readiness checks only during deployments, and
     /// a deployment waits until its tasks are ready.
     async fn readiness(self, index: usize, check: ReadinessCheck, target: HttpTarget) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let answer =
+            let response =
                 self.bounded(check.timeout_ms, probe::get_response(&target)).await.flatten();
-            let status = answer.as_ref().map(|answer| answer.status);
+            let status = response.as_ref().map(|response| response.status);
             let ready = status.is_some_and(|s| check.ready_status_codes.contains(&s));
-            let last_response = answer.filter(|_| check.preserve_last_response);
+            let last_response = response.filter(|_| check.preserve_last_response);
             let result = ReadinessResult { name: check.name.clone(), ready, last_response };
             if self.results.send(ProbeResult::Readiness(index, result)).await.is_err() || ready {
                 return;
             }
             let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
-            tokio::time::sleep(if early { usual.min(early_probe_delay(began)) } else { usual })
+            tokio::time::sleep(if early { usual.min(early_probe_delay(started_at)) } else { usual })
                 .await;
         }
     }
@@ -199,8 +199,8 @@ fn interval(interval_ms: u64) -> Duration {
 }
 
 /// Returns a delay that is short relative to the time the task has been starting.
-fn early_probe_delay(began: Instant) -> Duration {
-    (began.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
+fn early_probe_delay(started_at: Instant) -> Duration {
+    (started_at.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }
 
 /// Returns the delay before the first probe. Mesos checks define their own delay.

@@ -28,9 +28,9 @@ pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
         return parse(body);
     }
     let head = String::from_utf8_lossy(&bytes[..end]);
-    let header = |wanted: &str| {
+    let header = |header_name: &str| {
         head.lines().skip(1).filter_map(|line| line.split_once(':')).find_map(|(name, value)| {
-            name.eq_ignore_ascii_case(wanted).then(|| value.trim().to_string())
+            name.eq_ignore_ascii_case(header_name).then(|| value.trim().to_string())
         })
     };
     let chunked = header("transfer-encoding").is_some_and(|v| v.to_lowercase().contains("chunked"));
@@ -59,8 +59,8 @@ fn unchunked(mut bytes: &[u8]) -> Vec<u8> {
     content
 }
 
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|window| window == wanted)
+fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
+    bytes.windows(needle.len()).position(|window| window == needle)
 }
 
 fn truncate(mut text: String, bytes_max: usize) -> String {

@@ -80,9 +80,9 @@ fn readiness_and_generic_checks_report_transitions() {
         (readiness_result(true, 200, "up"), true),
     ];
     let mut last = ProbeReport::default();
-    for (step, (found, told)) in steps.into_iter().enumerate() {
+    for (step, (found, expect_report)) in steps.into_iter().enumerate() {
         let verdict = checks.count(found, 0);
-        assert_eq!(verdict.is_some(), told, "step {step}");
+        assert_eq!(verdict.is_some(), expect_report, "step {step}");
         if let Some(CheckEvent::Changed { healthy, probes }) = verdict {
             assert_eq!(healthy, None, "readiness is not health");
             last = probes;
@@ -94,17 +94,17 @@ fn readiness_and_generic_checks_report_transitions() {
 
 #[test]
 fn a_restarted_agent_resumes_its_checks() {
-    let told = ProbeReport {
+    let reported = ProbeReport {
         health: vec![HealthReport { alive: Some(false), consecutive_failures: 1, cause: None }],
         readiness: vec![ReadinessResult { name: "r".into(), ready: true, last_response: None }],
         check: None,
     };
     let spec = spec(vec![check(HealthCheckKind::Http)]);
-    let checks = Checks::resume(&spec, resumed(Some(told.clone())), mpsc::channel(1).1);
-    assert_eq!(checks.reported, told);
+    let checks = Checks::resume(&spec, resumed(Some(reported.clone())), mpsc::channel(1).1);
+    assert_eq!(checks.reported, reported);
     assert_eq!(checks.healths[0].consecutive_failures, 1);
     // Probes that do not match the definitions are ignored.
-    let other = ProbeReport { readiness: vec![], ..told };
+    let other = ProbeReport { readiness: vec![], ..reported };
     let checks = Checks::resume(&spec, resumed(Some(other)), mpsc::channel(1).1);
     assert!(!checks.reported.readiness[0].ready);
     assert_eq!(checks.healths[0].alive, None);

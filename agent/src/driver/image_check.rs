@@ -14,17 +14,17 @@ const INTERVAL_MS: u64 = 30_000;
 
 /// Returns the image's health check, if it applies to the task.
 pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
-    let refused = |image: &TaskImage| {
+    let disables_check = |image: &TaskImage| {
         image.parameters.iter().any(|(key, _)| key.trim_start_matches('-') == "no-healthcheck")
     };
-    let own = !spec.health_checks.is_empty() || spec.check.is_some();
-    if own || spec.image.as_ref().is_some_and(refused) {
+    let has_own_check = !spec.health_checks.is_empty() || spec.check.is_some();
+    if has_own_check || spec.image.as_ref().is_some_and(disables_check) {
         return None;
     }
     let command = match image.test.as_slice() {
         [kind, line] if kind == "CMD-SHELL" => line.clone(),
-        [kind, words @ ..] if kind == "CMD" && !words.is_empty() => {
-            words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        [kind, args @ ..] if kind == "CMD" && !args.is_empty() => {
+            args.iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(" ")
         }
         _ => return None,
     };
@@ -46,8 +46,8 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
 }
 
 /// Shell-quotes a word.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
+fn quoted(arg: &str) -> String {
+    format!("'{}'", arg.replace('\'', r"'\''"))
 }
 
 /// Writes a check into the task's run directory.
@@ -76,7 +76,7 @@ mod tests {
     fn parses_cmd_and_cmd_shell() {
         let spec = assignment("a", true).spec;
         let config = |test: &[&str]| HealthcheckConfig {
-            test: test.iter().map(|word| word.to_string()).collect(),
+            test: test.iter().map(|arg| arg.to_string()).collect(),
             interval: 5_000 * NANOS_PER_MS,
             ..HealthcheckConfig::default()
         };
@@ -95,13 +95,13 @@ mod tests {
             );
         }
         let shell = config(&["CMD-SHELL", "true"]);
-        let mut own = spec.clone();
-        own.health_checks = vec![check(HealthCheckKind::Tcp)];
-        assert_eq!(from_image(&shell, &own), None, "the app's own check");
+        let mut with_check = spec.clone();
+        with_check.health_checks = vec![check(HealthCheckKind::Tcp)];
+        assert_eq!(from_image(&shell, &with_check), None, "the app's own check");
         let mut without = spec;
-        let mut refused = image("a");
-        refused.parameters = vec![("no-healthcheck".into(), "true".into())];
-        without.image = Some(refused);
+        let mut disabled = image("a");
+        disabled.parameters = vec![("no-healthcheck".into(), "true".into())];
+        without.image = Some(disabled);
         assert_eq!(from_image(&shell, &without), None);
     }
 

@@ -12,75 +12,75 @@ use std::path::PathBuf;
 
 /// Fetches the files and images of each container, in the order of their definition.
 pub(super) async fn fetch(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     pod: &Assignment,
     progress: Progress<'_>,
 ) -> Result<Vec<Option<ImageOnDisk>>, TerminalStatus> {
     let mut images = Vec::with_capacity(pod.spec.pod.len());
     for task in &pod.spec.pod {
-        let fetched = machine.fetch_one(&member(pod, task), progress).await;
-        images.push(fetched.map_err(|refusal| refusal.of_container(&task.name))?);
+        let fetched = driver.fetch_one(&member(pod, task), progress).await;
+        images.push(fetched.map_err(|failure| failure.of_container(&task.name))?);
     }
     Ok(images)
 }
 
 /// Creates every container of a pod without starting any. If one fails, all are removed.
 pub(super) async fn create(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     pod: &Assignment,
     images: Vec<Option<ImageOnDisk>>,
 ) -> Result<Pod<ManagedContainer>, TerminalStatus> {
-    let mut made = Vec::with_capacity(images.len());
-    match create_all(machine, pod, images, &mut made).await {
-        Ok(()) => Ok(Pod::new(pod, made.into_iter().map(PodPart::Live).collect())),
-        Err(refusal) => {
-            for container in &made {
-                machine.clean(&container.task_id).await;
+    let mut created = Vec::with_capacity(images.len());
+    match create_all(driver, pod, images, &mut created).await {
+        Ok(()) => Ok(Pod::new(pod, created.into_iter().map(PodPart::Live).collect())),
+        Err(failure) => {
+            for container in &created {
+                driver.clean(&container.task_id).await;
             }
-            Err(refusal)
+            Err(failure)
         }
     }
 }
 
 async fn create_all(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     pod: &Assignment,
     images: Vec<Option<ImageOnDisk>>,
-    made: &mut Vec<ManagedContainer>,
+    created: &mut Vec<ManagedContainer>,
 ) -> Result<(), TerminalStatus> {
-    let directories = create_shared_dirs(machine, pod).map_err(|error| match error {
+    let directories = create_shared_dirs(driver, pod).map_err(|error| match error {
         SandboxError::Volume(_) => TerminalStatus::error(chain(&error)),
         error => TerminalStatus::failed(chain(&error)),
     })?;
     let own_network = matches!(pod.spec.network, TaskNetwork::Bridge(_));
     for (task, image) in pod.spec.pod.iter().zip(images) {
-        let first = made.first().filter(|_| own_network);
+        let first = created.first().filter(|_| own_network);
         let network_of = first.map(|first| first.handle.init());
-        let place = PodContext { network_of, shared: shared_mounts(task, &directories) };
-        let container = machine.create_one(&member(pod, task), image, place).await;
-        made.push(container.map_err(|refusal| refusal.of_container(&task.name))?);
+        let context = PodContext { network_of, shared: shared_mounts(task, &directories) };
+        let container = driver.create_one(&member(pod, task), image, context).await;
+        created.push(container.map_err(|failure| failure.of_container(&task.name))?);
     }
-    if let (Some(ports), Some(first)) = (bridge_ports(pod), made.first()) {
-        let ip = machine.connect(pod, &first.handle, ports).await?;
-        let gateway = machine.network.gateway().await;
+    if let (Some(ports), Some(first)) = (bridge_ports(pod), created.first()) {
+        let ip = driver.connect(pod, &first.handle, ports).await?;
+        let gateway = driver.network.gateway().await;
         for task in &pod.spec.pod {
-            machine.configure_dns(&member(pod, task)).await;
+            driver.configure_dns(&member(pod, task)).await;
         }
-        let connected = made.drain(..).map(|one| machine.with_address(one, Some(ip), gateway));
-        *made = connected.collect();
+        let connected = created.drain(..).map(|unconnected| driver.with_address(unconnected, Some(ip), gateway));
+        *created = connected.collect();
     }
     Ok(())
 }
 
 /// Creates the directories that containers of the pod share.
 fn create_shared_dirs<'a>(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     pod: &'a Assignment,
 ) -> Result<BTreeMap<&'a str, PathBuf>, SandboxError> {
     let mut directories = BTreeMap::new();
     for mount in pod.spec.pod.iter().flat_map(|task| &task.shared) {
         if !directories.contains_key(mount.volume.as_str()) {
-            let path = machine.sandboxes.create_shared(&pod.task_id, &mount.volume)?;
+            let path = driver.sandboxes.create_shared(&pod.task_id, &mount.volume)?;
             directories.insert(mount.volume.as_str(), path);
         }
     }
@@ -88,12 +88,12 @@ fn create_shared_dirs<'a>(
 }
 
 fn shared_mounts(task: &PodTask, directories: &BTreeMap<&str, PathBuf>) -> Vec<SharedDirectory> {
-    let seen = task.shared.iter().filter_map(|mount| {
+    let mounts = task.shared.iter().filter_map(|mount| {
         Some(SharedDirectory {
             host_path: directories.get(mount.volume.as_str())?.clone(),
             container_path: mount.container_path.clone(),
             mode: mount.mode,
         })
     });
-    seen.collect()
+    mounts.collect()
 }

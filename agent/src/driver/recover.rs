@@ -23,28 +23,28 @@ type Addresses = BTreeMap<TaskId, Option<Ipv4Addr>>;
 
 /// Recovers the tasks in the run directory, adopts their networks and removes orphaned networks.
 pub(super) async fn recover(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
 ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<ManagedContainer>>> {
-    let ids = machine.runtime.list().unwrap_or_else(|error| {
+    let ids = driver.runtime.list().unwrap_or_else(|error| {
         let error: &dyn std::error::Error = &error;
         tracing::error!(error, "failed to read the run directory, cannot adopt running tasks");
         Vec::new()
     });
-    let looks = ids.into_iter().map(|id| async {
-        let left = inspect(machine, &id).await;
+    let inspections = ids.into_iter().map(|id| async {
+        let left = inspect(driver, &id).await;
         (TaskId::new(id), left)
     });
-    let left = join_all(looks).await;
+    let left = join_all(inspections).await;
     let owners = owners(assignments);
     // The network belongs to the task's assignment, or to the assignment of its pod.
     let owner = |id: &TaskId| owners.get(id).copied().or(assignments.get(id)).map(Arc::as_ref);
-    let mut addresses = adopt_networks(machine, owner, &left).await;
+    let mut addresses = adopt_networks(driver, owner, &left).await;
     let mut found = BTreeMap::new();
     for (task_id, left) in left {
         let what = match left {
             RecoveredState::Live(handle) => {
-                adopt_live(machine, owner(&task_id), &task_id, handle, &mut addresses).await
+                adopt_live(driver, owner(&task_id), &task_id, handle, &mut addresses).await
             }
             RecoveredState::Ended(record) => RecoveredTask::Exited(ContainerExit::Exited(record)),
             RecoveredState::Dead => RecoveredTask::Dead,
@@ -54,13 +54,13 @@ pub(super) async fn recover(
     assemble(assignments, found)
 }
 
-async fn inspect(machine: &ContainerDriver, id: &str) -> RecoveredState {
-    match machine.runtime.adopt(id).await {
+async fn inspect(driver: &ContainerDriver, id: &str) -> RecoveredState {
+    match driver.runtime.adopt(id).await {
         Ok(Adopted::Live(handle)) => RecoveredState::Live(handle),
         Ok(Adopted::Ended(record)) => RecoveredState::Ended(record),
         Ok(Adopted::Dead) => {
             // The container's processes may still be running even though its executor has exited.
-            clean_runtime(&machine.runtime, &TaskId::new(id)).await;
+            clean_runtime(&driver.runtime, &TaskId::new(id)).await;
             RecoveredState::Dead
         }
         Err(error) => {
@@ -73,7 +73,7 @@ async fn inspect(machine: &ContainerDriver, id: &str) -> RecoveredState {
 
 /// Returns the addresses of running tasks that are still attached, and detaches all other tasks.
 async fn adopt_networks<'a>(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     owner: impl Fn(&TaskId) -> Option<&'a Assignment>,
     left: &[(TaskId, RecoveredState)],
 ) -> Addresses {
@@ -85,13 +85,13 @@ async fn adopt_networks<'a>(
         if addresses.contains_key(&owner.task_id) {
             continue;
         }
-        match machine.network.adopt(&owner.task_id, handle.init().pid, ports).await {
+        match driver.network.adopt(&owner.task_id, handle.init().pid, ports).await {
             Ok(attached) => drop(addresses.insert(owner.task_id.clone(), Some(attached.ip))),
             Err(error) => log_network_error(task_id, &error, "failed to adopt the task's network"),
         }
     }
     let connected: Vec<TaskId> = addresses.keys().cloned().collect();
-    if let Err(error) = machine.network.prune(&connected).await {
+    if let Err(error) = driver.network.prune(&connected).await {
         let error: &dyn std::error::Error = &error;
         tracing::warn!(error, "failed to remove the networks of exited tasks");
     }
@@ -99,7 +99,7 @@ async fn adopt_networks<'a>(
 }
 
 async fn adopt_live(
-    machine: &ContainerDriver,
+    driver: &ContainerDriver,
     owner: Option<&Assignment>,
     task_id: &TaskId,
     handle: TaskHandle,
@@ -107,20 +107,20 @@ async fn adopt_live(
 ) -> RecoveredTask<ManagedContainer> {
     let created = handle.phase() == Some(Phase::Created);
     // This cannot collide with other claims: no task has claimed devices since the agent started.
-    let held = owner.map_or(&[][..], |owner| &owner.spec.devices);
-    if let Err(error) = machine.claims.claim(task_id, held) {
+    let devices = owner.map_or(&[][..], |owner| &owner.spec.devices);
+    if let Err(error) = driver.claims.claim(task_id, devices) {
         tracing::error!(%task_id, %error, "device is claimed by two tasks");
     }
     let host_ports = owner.map(|owner| owner.spec.host_ports.clone()).unwrap_or_default();
-    let mut made = machine.wrap_container(task_id, handle, host_ports);
+    let mut container = driver.wrap_container(task_id, handle, host_ports);
     if let Some((owner, ports)) = owner.and_then(|owner| Some((owner, bridge_ports(owner)?))) {
         // The address is missing if the agent exited between creating and attaching the container,
         // or if the container's network was removed.
         let ip = match addresses.get(&owner.task_id) {
             Some(ip) => *ip,
-            None => machine.connect(owner, &made.handle, ports).await.map_or_else(
-                |refusal| {
-                    let message = refusal.message;
+            None => driver.connect(owner, &container.handle, ports).await.map_or_else(
+                |failure| {
+                    let message = failure.message;
                     tracing::error!(%task_id, message, "failed to reconnect task to the network, stopping it");
                     None
                 },
@@ -129,12 +129,12 @@ async fn adopt_live(
         };
         addresses.insert(owner.task_id.clone(), ip);
         if ip.is_none() {
-            clean_runtime(&machine.runtime, task_id).await;
+            clean_runtime(&driver.runtime, task_id).await;
             return RecoveredTask::Dead;
         }
-        made = machine.with_address(made, ip, machine.network.gateway().await);
+        container = driver.with_address(container, ip, driver.network.gateway().await);
     }
-    if created { RecoveredTask::Created(made) } else { RecoveredTask::Running(made) }
+    if created { RecoveredTask::Created(container) } else { RecoveredTask::Running(container) }
 }
 
 fn log_network_error(task_id: &TaskId, error: &NetworkError, what: &'static str) {

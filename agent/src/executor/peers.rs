@@ -142,7 +142,7 @@ mod tests {
     fn connected() -> (Peers, UnixStream) {
         // Binding changes the process's working directory, which concurrent tests share.
         static BINDING: Mutex<()> = Mutex::new(());
-        let _turn = BINDING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let _guard = BINDING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let dir = tempfile::tempdir().expect("temporary directory");
         let peers = Peers::bind(dir.path()).expect("binds");
         let agent = UnixStream::connect(dir.path().join(SOCKET_FILE)).expect("connects");

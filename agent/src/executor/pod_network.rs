@@ -19,8 +19,8 @@ impl Network {
     /// # Errors
     /// The process has exited.
     pub fn open(key: ProcessKey) -> Result<Network, ExecutorError> {
-        let gone = |_| ExecutorError::NetworkGone { pid: key.pid };
-        let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(gone)?;
+        let network_gone = |_| ExecutorError::NetworkGone { pid: key.pid };
+        let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(network_gone)?;
         // Check after opening: if the process is still alive, its pid cannot have been reused.
         match process::is_alive(key) {
             true => Ok(Network { namespace }),
@@ -31,8 +31,8 @@ impl Network {
     /// Points the OCI config's network namespace entry, if it has one, at this namespace.
     pub fn apply_to(&self, config: &mut Value) {
         let namespaces = config["linux"]["namespaces"].as_array_mut();
-        let asked = |kind: &&mut Value| kind["type"] == "network";
-        if let Some(network) = namespaces.and_then(|all| all.iter_mut().find(asked)) {
+        let is_network = |kind: &&mut Value| kind["type"] == "network";
+        if let Some(network) = namespaces.and_then(|all| all.iter_mut().find(is_network)) {
             // The process that joins the namespace is our child and inherits this descriptor.
             network["path"] = format!("/proc/self/fd/{}", self.namespace.as_raw_fd()).into();
         }

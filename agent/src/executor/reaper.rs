@@ -12,7 +12,7 @@ const SIGNAL_CODE_BASE: i32 = 128;
 ///
 /// # Errors
 /// The container is not allowed to create another process.
-pub fn fork_reaper(leave: fn(i32) -> !) -> nix::Result<()> {
+pub fn fork_reaper(exit: fn(i32) -> !) -> nix::Result<()> {
     let all = SigSet::all();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None)?;
     // SAFETY: this process has one thread, and the child goes on to execve.
@@ -21,7 +21,7 @@ pub fn fork_reaper(leave: fn(i32) -> !) -> nix::Result<()> {
         ForkResult::Child => sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None),
         ForkResult::Parent { child } => {
             drop_capabilities();
-            leave(reap(child, &all))
+            exit(reap(child, &all))
         }
     }
 }

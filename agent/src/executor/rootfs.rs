@@ -161,11 +161,11 @@ pub fn make_targets(root: &Path, config: &Spec) -> io::Result<()> {
         }
         let link = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
         let Ok(link) = open_in_root(root, target, link) else { continue };
-        let leads = fs::read_link(format!("/proc/self/fd/{}", link.as_raw_fd()))?;
+        let link_target = fs::read_link(format!("/proc/self/fd/{}", link.as_raw_fd()))?;
         // Read the link's target, which is relative to the link's directory.
-        let leads = fs::read_link(leads)?;
-        let leads = target.parent().unwrap_or(Path::new("/")).join(leads);
-        if let Some(directory) = leads.parent() {
+        let link_target = fs::read_link(link_target)?;
+        let link_target = target.parent().unwrap_or(Path::new("/")).join(link_target);
+        if let Some(directory) = link_target.parent() {
             create_dir_in_root(root, directory, 0, 0)?;
         }
         let create = libc::O_WRONLY | libc::O_CREAT | libc::O_CLOEXEC;
@@ -178,7 +178,7 @@ fn make_dir(parent: &OwnedFd, name: &std::ffi::OsStr, uid: u32, gid: u32) -> io:
     let name = CString::new(name.as_bytes())?;
     // SAFETY: both calls get an open directory and a terminated string that outlive them.
     #[allow(unsafe_code)]
-    let made = unsafe {
+    let created = unsafe {
         libc::mkdirat(parent.as_raw_fd(), name.as_ptr(), 0o755) == 0
             && libc::fchownat(
                 parent.as_raw_fd(),
@@ -188,7 +188,7 @@ fn make_dir(parent: &OwnedFd, name: &std::ffi::OsStr, uid: u32, gid: u32) -> io:
                 libc::AT_SYMLINK_NOFOLLOW,
             ) == 0
     };
-    if made { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if created { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Opens a path as the container would see it. Symlinks, even absolute, resolve inside `root`.

@@ -87,7 +87,7 @@ pub fn remove(task_dir: &Path) {
 pub fn read_container_env(task_dir: &Path) -> Result<Vec<(String, Secret)>, ExecutorError> {
     let pid_file = task_dir.join(PID_FILE);
     let executor: ProcessKey = read(&pid_file)?;
-    let gone = || ExecutorError::Read {
+    let gone_error = || ExecutorError::Read {
         path: pid_file.clone(),
         source: io::Error::from_raw_os_error(libc::ESRCH),
     };
@@ -96,7 +96,7 @@ pub fn read_container_env(task_dir: &Path) -> Result<Vec<(String, Secret)>, Exec
     let env = read(&root.join(within).join(DIR).join(ENV_FILE));
     // Check after reading: if the executor is still alive, its pid was not reused and the file was
     // its own.
-    if process::is_alive(executor) { env } else { Err(gone()) }
+    if process::is_alive(executor) { env } else { Err(gone_error()) }
 }
 
 fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ExecutorError> {

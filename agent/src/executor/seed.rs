@@ -25,34 +25,34 @@ pub fn fill(root: &Path, inside: &Path, directory: &Path) -> io::Result<bool> {
     while let Some((from, to)) = left.pop() {
         for entry in fs::read_dir(&from)? {
             let entry = entry?;
-            let (seen, target) = (entry.metadata()?, to.join(entry.file_name()));
-            if seen.is_dir() {
+            let (metadata, target) = (entry.metadata()?, to.join(entry.file_name()));
+            if metadata.is_dir() {
                 fs::create_dir(&target)?;
                 left.push((entry.path(), target.clone()));
-            } else if seen.is_symlink() {
+            } else if metadata.is_symlink() {
                 symlink(fs::read_link(entry.path())?, &target)?;
-            } else if seen.is_file() {
+            } else if metadata.is_file() {
                 fs::copy(entry.path(), &target)?;
             } else {
                 // Programs create their own sockets and pipes; device nodes are never copied.
                 continue;
             }
-            copy_metadata(&target, &seen)?;
+            copy_metadata(&target, &metadata)?;
         }
     }
     copy_metadata(directory, &fs::metadata(&source)?)?;
     Ok(true)
 }
 
-fn copy_metadata(target: &Path, seen: &Metadata) -> io::Result<()> {
-    std::os::unix::fs::lchown(target, Some(seen.uid()), Some(seen.gid()))?;
-    if seen.is_symlink() {
+fn copy_metadata(target: &Path, metadata: &Metadata) -> io::Result<()> {
+    std::os::unix::fs::lchown(target, Some(metadata.uid()), Some(metadata.gid()))?;
+    if metadata.is_symlink() {
         return Ok(());
     }
     // Set the mode after the owner, because chown clears the setuid and setgid bits.
-    fs::set_permissions(target, fs::Permissions::from_mode(seen.mode() & 0o7777))?;
-    if seen.is_file() {
-        File::options().write(true).open(target)?.set_modified(seen.modified()?)?;
+    fs::set_permissions(target, fs::Permissions::from_mode(metadata.mode() & 0o7777))?;
+    if metadata.is_file() {
+        File::options().write(true).open(target)?.set_modified(metadata.modified()?)?;
     }
     Ok(())
 }
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn an_empty_volume_gets_the_images_files_and_a_used_one_keeps_its_own() {
-        let place = tempfile::tempdir().expect("a directory");
-        let (root, volume) = (place.path().join("root"), place.path().join("volume"));
+        let dir = tempfile::tempdir().expect("a directory");
+        let (root, volume) = (dir.path().join("root"), dir.path().join("volume"));
         fs::create_dir_all(root.join("var/lib/db/sub")).expect("makes");
         fs::write(root.join("var/lib/db/sub/file"), "content").expect("writes");
         symlink("sub/file", root.join("var/lib/db/link")).expect("links");
@@ -72,15 +72,15 @@ mod tests {
         mode(&root.join("var/lib/db"), 0o700).expect("chmod");
         mode(&root.join("var/lib/db/sub/file"), 0o640).expect("chmod");
         assert!(fill(&root, Path::new("/var/lib/db"), &volume).expect("fills"));
-        let seen = fs::metadata(volume.join("sub/file")).expect("is there");
-        assert_eq!(seen.mode() & 0o777, 0o640);
+        let metadata = fs::metadata(volume.join("sub/file")).expect("is there");
+        assert_eq!(metadata.mode() & 0o777, 0o640);
         assert_eq!(fs::metadata(&volume).expect("is there").mode() & 0o777, 0o700);
         assert_eq!(fs::read_to_string(volume.join("link")).expect("reads"), "content");
 
         fs::write(root.join("var/lib/db/later"), "").expect("writes");
         assert!(fill(&root, Path::new("/var/lib/db"), &volume).expect("leaves"));
         assert!(!volume.join("later").exists());
-        let fresh = place.path().join("fresh");
+        let fresh = dir.path().join("fresh");
         assert!(!fill(&root, Path::new("/nothing"), &fresh).expect("makes it"));
         assert!(fresh.is_dir());
     }

@@ -238,10 +238,10 @@ impl<'a> Service<'a> {
 
     fn handle_signals(&mut self) {
         while let Ok(Some(info)) = self.signals.read_signal() {
-            let asked = info.ssi_signo == Signal::SIGTERM as u32;
+            let is_sigterm = info.ssi_signo == Signal::SIGTERM as u32;
             // A SIGTERM from another process (`pkill bramble`) must not stop apps. A SIGTERM from
             // init does, or host shutdown would wait for the executor until it times out.
-            if asked && info.ssi_pid == SYSTEM_INIT {
+            if is_sigterm && info.ssi_pid == SYSTEM_INIT {
                 self.handle_request(ToExecutor::Stop {
                     grace_ms: SHUTDOWN_GRACE.as_millis() as u64,
                 });

@@ -37,15 +37,15 @@ pub struct Target<'a> {
 impl Stop {
     /// Sends the stop signal and gives the container `grace` to exit.
     pub fn begin(target: &Target<'_>, grace: Duration) -> Self {
-        let asked = match target.all {
+        let recipients = match target.all {
             true => target.cgroup.processes(),
             false => vec![target.init.pid],
         };
-        let awaited = handlers(&asked, target.signal);
+        let awaited = handlers(&recipients, target.signal);
         // If no process handles the signal, skip it and send only SIGKILL. Otherwise a shell that
         // briefly outlived its child would run its next command.
         if let (Ok(signal), false) = (Signal::try_from(target.signal), awaited.is_empty()) {
-            for pid in asked {
+            for pid in recipients {
                 let _gone = kill(Pid::from_raw(pid), signal);
             }
         }

@@ -58,7 +58,7 @@ pub fn resolve(
     };
     let mut groups = Vec::new();
     match wanted_group {
-        Some(wanted) => gid = group_id(wanted, group)?,
+        Some(group_name) => gid = group_id(group_name, group)?,
         None => {
             if let Some(line) = &line {
                 groups.extend(member_groups(line.name, group).filter(|g| *g != gid));
@@ -94,12 +94,12 @@ fn passwd_lines(passwd: &str) -> impl Iterator<Item = PasswdLine<'_>> {
     })
 }
 
-fn group_id(wanted: &str, group: &str) -> Result<u32, UserError> {
+fn group_id(group_name: &str, group: &str) -> Result<u32, UserError> {
     group_lines(group)
-        .find(|(name, ..)| *name == wanted)
+        .find(|(name, ..)| *name == group_name)
         .map(|(_, gid, _)| gid)
-        .or_else(|| number(wanted))
-        .ok_or_else(|| UserError::NoGroup(wanted.to_string()))
+        .or_else(|| number(group_name))
+        .ok_or_else(|| UserError::NoGroup(group_name.to_string()))
 }
 
 fn member_groups<'a>(name: &'a str, group: &'a str) -> impl Iterator<Item = u32> + 'a {

@@ -97,9 +97,9 @@ impl Executor for Workload {
         }
         // execvp runs a script without `#!` through /bin/sh, as shells and Docker do. The path
         // contains a slash, so PATH is not searched again.
-        let Err(refused) = nix::unistd::execvp(&file, &argv);
+        let Err(errno) = nix::unistd::execvp(&file, &argv);
         // Stderr goes to the task's log, which is the first place its owner checks.
-        eprintln!("cannot run {}: {refused}", file.to_string_lossy());
+        eprintln!("cannot run {}: {errno}", file.to_string_lossy());
         fail(EXIT_CANNOT_RUN)
     }
 }
@@ -131,17 +131,17 @@ fn find(name: &str, path: &str) -> ProgramLookup {
             (false, false) => ProgramLookup::NotFound,
         };
     }
-    let mut seen = ProgramLookup::NotFound;
+    let mut lookup = ProgramLookup::NotFound;
     for dir in path.split(':').filter(|d| !name.is_empty() && !d.is_empty()) {
         let file = Path::new(dir).join(name);
         if is_program(&file) {
             return ProgramLookup::Program(file);
         }
         if file.is_file() {
-            seen = ProgramLookup::NotExecutable(file);
+            lookup = ProgramLookup::NotExecutable(file);
         }
     }
-    seen
+    lookup
 }
 
 fn is_program(path: &Path) -> bool {

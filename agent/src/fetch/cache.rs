@@ -41,32 +41,32 @@ impl Cache {
 
     /// Returns the lock that serializes downloads of a URI.
     pub(super) fn download_lock(&self, uri: &str) -> DownloadLock {
-        let mut turns = self.download_locks.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|_, turn| turn.strong_count() > 0);
-        if let Some(turn) = turns.get(uri).and_then(Weak::upgrade) {
-            return turn;
+        let mut locks = self.download_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = locks.get(uri).and_then(Weak::upgrade) {
+            return lock;
         }
-        let turn = DownloadLock::default();
-        turns.insert(uri.to_string(), Arc::downgrade(&turn));
-        turn
+        let lock = DownloadLock::default();
+        locks.insert(uri.to_string(), Arc::downgrade(&lock));
+        lock
     }
 
     /// Hard-links the cached file for a URI to `to`. Returns false on a cache miss.
     pub(super) fn get(&self, uri: &str, to: &Path) -> bool {
-        let kept = self.path(uri);
-        if std::fs::hard_link(&kept, to).is_err() {
+        let cached = self.path(uri);
+        if std::fs::hard_link(&cached, to).is_err() {
             return false;
         }
         // Ignore errors: the modification time affects only the eviction order.
-        let _ = File::open(&kept).and_then(|file| file.set_modified(SystemTime::now()));
+        let _ = File::open(&cached).and_then(|file| file.set_modified(SystemTime::now()));
         true
     }
 
     /// Adds a file to the cache. If that fails, the file is downloaded again next time.
     pub(super) fn put(&self, uri: &str, from: &Path) {
-        let kept = self.path(uri);
-        let _ = std::fs::remove_file(&kept);
-        if let Err(error) = std::fs::hard_link(from, &kept) {
+        let cached = self.path(uri);
+        let _ = std::fs::remove_file(&cached);
+        if let Err(error) = std::fs::hard_link(from, &cached) {
             tracing::warn!(%error, "failed to cache fetched file");
         }
         self.evict();
@@ -122,17 +122,17 @@ mod tests {
             cache.put(uri, &file);
             age(uri, seconds);
         }
-        let taken = dir.path().join("taken");
-        assert!(cache.get("a", &taken), "used now: younger than b");
+        let linked = dir.path().join("taken");
+        assert!(cache.get("a", &linked), "used now: younger than b");
         std::fs::remove_file(&file).unwrap();
         std::fs::write(&file, "1").unwrap();
         cache.put("c", &file);
-        let there = |uri: &str| cache.path(uri).exists();
-        assert_eq!((there("a"), there("b"), there("c")), (true, false, true));
+        let is_cached = |uri: &str| cache.path(uri).exists();
+        assert_eq!((is_cached("a"), is_cached("b"), is_cached("c")), (true, false, true));
         cache.bytes_max = 0;
         cache.evict();
         assert!(!cache.get("a", &dir.path().join("again")));
-        assert_eq!(std::fs::read(&taken).unwrap(), b"12345");
+        assert_eq!(std::fs::read(&linked).unwrap(), b"12345");
     }
 
     #[tokio::test]
@@ -140,10 +140,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cache = Cache::open(dir.path()).unwrap();
         let first = cache.download_lock("u");
-        let held = first.lock().await;
+        let guard = first.lock().await;
         assert!(cache.download_lock("u").try_lock().is_err());
         assert!(cache.download_lock("v").try_lock().is_ok());
-        drop(held);
+        drop(guard);
         assert!(cache.download_lock("u").try_lock().is_ok());
     }
 }

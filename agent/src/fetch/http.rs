@@ -76,26 +76,26 @@ pub(super) async fn download(
 }
 
 async fn copy(
-    answer: &mut Response,
+    response: &mut Response,
     file: &mut BufWriter<tokio::fs::File>,
     limit_bytes: u64,
-    tell: impl Fn(u64),
+    on_progress: impl Fn(u64),
 ) -> Result<(), HttpError> {
     let mut bytes = 0;
     loop {
-        let piece = answer
+        let chunk = response
             .chunk()
             .await
             .map_err(|source| HttpError::Transfer { bytes, source: source.without_url() })?;
-        let Some(piece) = piece else { return Ok(()) };
+        let Some(chunk) = chunk else { return Ok(()) };
         let before = bytes / MIB;
-        bytes += piece.len() as u64;
+        bytes += chunk.len() as u64;
         if bytes > limit_bytes {
             return Err(HttpError::TooLarge);
         }
-        file.write_all(&piece).await.map_err(HttpError::Write)?;
+        file.write_all(&chunk).await.map_err(HttpError::Write)?;
         if bytes / MIB > before {
-            tell(bytes);
+            on_progress(bytes);
         }
     }
 }

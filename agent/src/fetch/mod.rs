@@ -125,11 +125,11 @@ impl Fetcher {
     /// Stops at the first file that cannot be fetched. Earlier files remain in the sandbox.
     pub async fn fetch(
         &self,
-        wanted: &[Fetch],
+        artifacts: &[Fetch],
         sandbox: &Path,
         progress: Progress<'_>,
     ) -> Result<(), FetchError> {
-        for file in wanted {
+        for file in artifacts {
             progress(format!("fetching {}", source::redacted(&file.uri)));
             let brought = self.fetch_one(file, sandbox, progress).await;
             brought.map_err(|source| FetchError { uri: source::redacted(&file.uri), source })?;
@@ -139,37 +139,37 @@ impl Fetcher {
 
     async fn fetch_one(
         &self,
-        wanted: &Fetch,
+        artifact: &Fetch,
         sandbox: &Path,
         progress: Progress<'_>,
     ) -> Result<(), FetchFailure> {
-        let source = Source::parse(&wanted.uri)?;
-        let given = wanted.dest_path.clone().filter(|path| !path.is_empty());
-        let name = match given {
+        let source = Source::parse(&artifact.uri)?;
+        let dest_path = artifact.dest_path.clone().filter(|path| !path.is_empty());
+        let name = match dest_path {
             Some(name) => name,
             None => source.file_name()?,
         };
         let (from, then, executable) = match &source {
             Source::Http(url) => {
-                let staged = self.download(url, wanted, progress).await?;
+                let staged = self.download(url, artifact, progress).await?;
                 // The task must not be able to write to a file that the cache also holds.
-                let then = if wanted.cache { Then::Kept } else { Then::Moved };
-                (Origin::Staged(staged), then, wanted.executable)
+                let then = if artifact.cache { Then::Kept } else { Then::Moved };
+                (Origin::Staged(staged), then, artifact.executable)
             }
             Source::File(path) => {
                 let executable = self.check_host_file(path)?;
-                (Origin::Host(path.clone()), Then::Kept, wanted.executable || executable)
+                (Origin::Host(path.clone()), Then::Kept, artifact.executable || executable)
             }
         };
         let mode = if executable { MODE_EXECUTABLE } else { MODE_FILE };
-        let packing =
-            (wanted.extract && !wanted.executable).then(|| ArchiveFormat::of(&name)).flatten();
+        let archive_format =
+            (artifact.extract && !artifact.executable).then(|| ArchiveFormat::of(&name)).flatten();
         // As in Mesos: an archive that is not cached is kept beside its extracted files.
-        let keep_archive = packing.is_none() || !wanted.cache;
+        let keep_archive = archive_format.is_none() || !artifact.cache;
         let sandbox = sandbox.to_path_buf();
         blocking(move |stop| {
-            if let Some(packing) = packing {
-                extract::extract(from.path(), packing, &sandbox, stop)?;
+            if let Some(archive_format) = archive_format {
+                extract::extract(from.path(), archive_format, &sandbox, stop)?;
             }
             if keep_archive {
                 extract::place(from.path(), then, &sandbox, &name, mode)?;
@@ -200,21 +200,21 @@ impl Fetcher {
     async fn download(
         &self,
         url: &source::Url,
-        wanted: &Fetch,
+        artifact: &Fetch,
         progress: Progress<'_>,
     ) -> Result<Staged, FetchFailure> {
-        if !wanted.cache {
+        if !artifact.cache {
             return self.transfer(url, progress).await;
         }
         // Hold the lock so that concurrent tasks on this node download the file only once.
-        let turn = self.cache.download_lock(&wanted.uri);
-        let _turn = turn.lock().await;
+        let lock = self.cache.download_lock(&artifact.uri);
+        let _guard = lock.lock().await;
         let staged = self.staging.name();
-        if self.cache.get(&wanted.uri, staged.path()) {
+        if self.cache.get(&artifact.uri, staged.path()) {
             return Ok(staged);
         }
         let staged = self.transfer(url, progress).await?;
-        self.cache.put(&wanted.uri, staged.path());
+        self.cache.put(&artifact.uri, staged.path());
         Ok(staged)
     }
 

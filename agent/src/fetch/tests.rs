@@ -11,8 +11,8 @@ use tokio::net::TcpListener;
 async fn serve() -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&asked);
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&requests);
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -26,12 +26,12 @@ async fn serve() -> (SocketAddr, Arc<AtomicUsize>) {
             counter.fetch_add(1, Ordering::SeqCst);
             let path = String::from_utf8(request).unwrap();
             let path = path.split(' ').nth(1).unwrap_or_default().to_string();
-            let answer = response_for(&path);
+            let response = response_for(&path);
             // The client may close the connection before it has read the whole response.
-            let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await;
+            let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, &response).await;
         }
     });
-    (address, asked)
+    (address, requests)
 }
 
 fn response_for(path: &str) -> Vec<u8> {
@@ -84,8 +84,8 @@ impl Fixture {
         self.dir.path().join("sandbox")
     }
 
-    async fn fetch(&self, wanted: Fetch) -> Result<(), String> {
-        let fetched = self.fetcher.fetch(&[wanted], &self.sandbox(), &|_| {}).await;
+    async fn fetch(&self, artifact: Fetch) -> Result<(), String> {
+        let fetched = self.fetcher.fetch(&[artifact], &self.sandbox(), &|_| {}).await;
         fetched.map_err(|error| crate::driver::chain(&error))
     }
 
@@ -112,12 +112,12 @@ async fn a_file_is_saved_under_its_name() {
     let lab = Fixture::new(false);
     lab.fetch(artifact(format!("http://{at}/moved"))).await.unwrap();
     assert_eq!((lab.read("moved").as_str(), lab.mode("moved")), ("content", 0o644));
-    let named = Fetch {
+    let renamed = Fetch {
         executable: true,
         dest_path: Some("bin/tool".into()),
         ..artifact(format!("http://{at}/file"))
     };
-    lab.fetch(named).await.unwrap();
+    lab.fetch(renamed).await.unwrap();
     assert_eq!((lab.read("bin/tool").as_str(), lab.mode("bin/tool")), ("content", 0o755));
     assert_eq!(lab.staged(), 0);
 }
@@ -130,25 +130,25 @@ async fn archives_are_extracted_on_request() {
     assert_eq!((lab.read("bin/run").as_str(), lab.mode("bin/run")), ("hello", 0o755));
     assert!(lab.sandbox().join("app.tgz").exists());
     let lab = Fixture::new(false);
-    let kept = Fetch { extract: false, ..artifact(format!("http://{at}/app.tgz")) };
-    lab.fetch(kept).await.unwrap();
+    let unextracted = Fetch { extract: false, ..artifact(format!("http://{at}/app.tgz")) };
+    lab.fetch(unextracted).await.unwrap();
     assert!(!lab.sandbox().join("bin").exists());
     assert_eq!(std::fs::read(lab.sandbox().join("app.tgz")).unwrap(), archive());
 }
 
 #[tokio::test]
 async fn a_cached_file_is_downloaded_once() {
-    let (at, asked) = serve().await;
+    let (at, requests) = serve().await;
     let lab = Fixture::new(false);
     let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{at}{path}")) };
     let second = Fetch { dest_path: Some("second".into()), ..cached("/file") };
-    let (one, two) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
-    assert_eq!((one, two), (Ok(()), Ok(())));
+    let (first, two) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
+    assert_eq!((first, two), (Ok(()), Ok(())));
     // When a task writes to its file, the cached file does not change.
     std::fs::write(lab.sandbox().join("file"), "changed").unwrap();
     lab.fetch(cached("/file")).await.unwrap();
     assert_eq!(lab.read("file"), "content");
-    assert_eq!(asked.load(Ordering::SeqCst), 1);
+    assert_eq!(requests.load(Ordering::SeqCst), 1);
     lab.fetch(cached("/app.tgz")).await.unwrap();
     assert!(!lab.sandbox().join("app.tgz").exists());
     assert_eq!((lab.read("bin/run").as_str(), lab.staged()), ("hello", 0));
@@ -158,15 +158,15 @@ async fn a_cached_file_is_downloaded_once() {
 async fn a_failed_fetch_reports_the_reason() {
     let (at, _) = serve().await;
     let lab = Fixture::new(false);
-    let elsewhere = "/etc/hostname";
+    let host_path = "/etc/hostname";
     for (uri, part) in [
         (format!("http://{at}/absent"), "404"),
         (format!("http://{at}/broken"), "download was interrupted"),
         (format!("http://{at}/huge"), "larger than"),
         (format!("http://{at}/"), "destPath"),
         ("hdfs://h/x".into(), "not supported"),
-        (elsewhere.into(), "--allow-host-volumes"),
-        (format!("file://{elsewhere}"), "--allow-host-volumes"),
+        (host_path.into(), "--allow-host-volumes"),
+        (format!("file://{host_path}"), "--allow-host-volumes"),
     ] {
         let message = lab.fetch(artifact(uri.clone())).await.unwrap_err();
         assert!(message.contains(part) && message.contains(&uri), "{uri}: {message}");

@@ -76,8 +76,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let key = NodeKey::generate().expect("a key");
         let open = || GatewayCache::new(directory.path(), &key);
-        let known = |kept: GatewayCache| (kept.table(), kept.certificates());
-        assert_eq!(known(open()), <_>::default());
+        let load = |cache: GatewayCache| (cache.table(), cache.certificates());
+        assert_eq!(load(open()), <_>::default());
         let node = NodeAddress {
             name: "pi".into(),
             ip: [10, 0, 0, 1].into(),
@@ -88,13 +88,13 @@ mod tests {
         let table = ServiceTable { nodes: Arc::new(vec![node]), ..<_>::default() };
         let certificates = BTreeMap::from([("a.lan".to_string(), Secret::new(b"PEM".to_vec()))]);
         open().save(&table, &certificates);
-        assert_eq!(known(open()), (table, certificates));
+        assert_eq!(load(open()), (table, certificates));
         let on_disk = fs::read(directory.path().join(CERTIFICATES_FILE)).expect("it is written");
         assert!(!on_disk.windows(3).any(|part| part == b"PEM"), "it is encrypted");
         // An unreadable file is treated as missing.
         for file in [TABLE_FILE, CERTIFICATES_FILE] {
             fs::write(directory.path().join(file), "?").expect("it is written");
         }
-        assert_eq!(known(open()), <_>::default());
+        assert_eq!(load(open()), <_>::default());
     }
 }

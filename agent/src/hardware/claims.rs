@@ -36,13 +36,13 @@ impl Claims {
         for device in devices {
             let others = tasks.iter().filter(|(id, _)| *id != task_id);
             let mut others =
-                others.filter(|(_, held)| held.iter().any(|h| h.excludes(&device.held)));
+                others.filter(|(_, claimed)| claimed.iter().any(|h| h.excludes(&device.held)));
             if let Some((holder, _)) = others.next() {
                 return Err(InUse { id: device.id.clone(), holder: holder.clone() });
             }
         }
-        let held = devices.iter().map(|device| device.held.clone()).collect();
-        tasks.insert(task_id.clone(), held);
+        let claimed = devices.iter().map(|device| device.held.clone()).collect();
+        tasks.insert(task_id.clone(), claimed);
         Ok(())
     }
 
@@ -57,21 +57,21 @@ mod tests {
     use super::*;
 
     fn device(key: &str, shared: bool) -> TaskDevice {
-        let held = HeldDevice { key: key.into(), shared };
-        TaskDevice { id: format!("usb:{key}"), held, path: None }
+        let claim = HeldDevice { key: key.into(), shared };
+        TaskDevice { id: format!("usb:{key}"), held: claim, path: None }
     }
 
     #[test]
     fn a_device_has_one_task_until_it_is_given_back() {
         let claims = Claims::default();
-        let (one, two) = (TaskId::new("one"), TaskId::new("two"));
+        let (first, two) = (TaskId::new("one"), TaskId::new("two"));
         let (stick, bus) = (device("stick", false), device("bus", true));
-        claims.claim(&one, &[stick.clone(), bus.clone()]).expect("free");
-        claims.claim(&one, std::slice::from_ref(&stick)).expect("its own");
-        let refused = claims.claim(&two, &[bus.clone(), stick.clone()]).expect_err("held");
-        assert_eq!(refused.to_string(), "device usb:stick is still held by task one");
+        claims.claim(&first, &[stick.clone(), bus.clone()]).expect("free");
+        claims.claim(&first, std::slice::from_ref(&stick)).expect("its own");
+        let error = claims.claim(&two, &[bus.clone(), stick.clone()]).expect_err("held");
+        assert_eq!(error.to_string(), "device usb:stick is still held by task one");
         claims.claim(&two, &[bus]).expect("the bus is for all, and nothing was half claimed");
-        claims.release(&one);
+        claims.release(&first);
         claims.claim(&two, &[stick]).expect("free again");
     }
 }

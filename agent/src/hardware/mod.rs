@@ -68,7 +68,7 @@ impl Hardware {
     /// because attributes are persisted.
     pub fn attributes(&self) -> BTreeMap<String, String> {
         let Vitals { undervoltage, throttled, wear_percent, page_bytes, .. } = &self.vitals;
-        let seen = |trouble: Occurrence| if trouble == Occurrence::Never { "no" } else { "yes" };
+        let yes_no = |occurrence: Occurrence| if occurrence == Occurrence::Never { "no" } else { "yes" };
         let mut attributes = BTreeMap::new();
         let mut set = |name: &str, value: Option<String>| {
             if let Some(value) = value {
@@ -76,8 +76,8 @@ impl Hardware {
             }
         };
         set("page_size", (*page_bytes > 0).then(|| page_bytes.to_string()));
-        set("undervoltage", undervoltage.map(|trouble| seen(trouble).into()));
-        set("throttled", throttled.map(|trouble| seen(trouble).into()));
+        set("undervoltage", undervoltage.map(|occurrence| yes_no(occurrence).into()));
+        set("throttled", throttled.map(|occurrence| yes_no(occurrence).into()));
         set(WIFI_ATTRIBUTE.0, self.on_wifi.then(|| WIFI_ATTRIBUTE.1.into()));
         set("disk_wear", wear_percent.map(|percent| percent.to_string()));
         attributes
@@ -125,13 +125,13 @@ pub struct HardwareWatcher {
 impl HardwareWatcher {
     /// Reads the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
-        let seen = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
+        let latest = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
         let alerts = watch::Sender::default();
         Self {
             root: root.to_path_buf(),
             data: data.to_path_buf(),
             memory_limits,
-            latest: seen,
+            latest: latest,
             alerts,
         }
     }
@@ -161,27 +161,27 @@ impl HardwareWatcher {
 
     /// Polls once and publishes any changes.
     async fn poll(&self) {
-        let Some(mut look) = self.read().await else { return };
-        let known = self.latest.borrow().clone();
+        let Some(mut reading) = self.read().await else { return };
+        let previous = self.latest.borrow().clone();
         for _ in 0..SETTLE_POLLS_MAX {
-            if look.devices.iter().all(|device| known.devices.contains(device)) {
+            if reading.devices.iter().all(|device| previous.devices.contains(device)) {
                 break;
             }
             tokio::time::sleep(SETTLE_DELAY).await;
             let Some(again) = self.read().await else { return };
-            let settled = again.devices == look.devices;
-            look = again;
+            let settled = again.devices == reading.devices;
+            reading = again;
             if settled {
                 break;
             }
         }
-        look.vitals.alerts = self.alerts.borrow().clone();
-        let look = look.merged_with(&self.latest.borrow().clone());
-        self.latest.send_if_modified(|seen| {
-            let changed = **seen != look;
+        reading.vitals.alerts = self.alerts.borrow().clone();
+        let reading = reading.merged_with(&self.latest.borrow().clone());
+        self.latest.send_if_modified(|latest| {
+            let changed = **latest != reading;
             if changed {
-                log_changes(seen, &look);
-                *seen = Arc::new(look);
+                log_changes(latest, &reading);
+                *latest = Arc::new(reading);
             }
             changed
         });
@@ -199,10 +199,10 @@ fn log_changes(before: &Hardware, now: &Hardware) {
     let troubles = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
     if troubles(&before.vitals) != troubles(&now.vitals) {
         let (undervoltage, throttled) = troubles(&now.vitals);
-        let word = |trouble: Option<Occurrence>| trouble.map_or("unknown", Occurrence::as_str);
+        let label = |occurrence: Option<Occurrence>| occurrence.map_or("unknown", Occurrence::as_str);
         tracing::warn!(
-            undervoltage = word(undervoltage),
-            throttled = word(throttled),
+            undervoltage = label(undervoltage),
+            throttled = label(throttled),
             temperature_c = now.vitals.temperature_c,
             "power supply or thermal status changed"
         );

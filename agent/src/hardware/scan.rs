@@ -47,7 +47,7 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
         }
     }
     // Skip ports that belong to a USB device, because the whole device is assigned to one task.
-    let own = |path: &PathBuf| {
+    let is_onboard = |path: &PathBuf| {
         path.canonicalize().is_ok_and(|real| !on_usb.iter().any(|usb| real.starts_with(usb)))
     };
     let consoles = sysfs.text("class/tty/console/active").unwrap_or_default();
@@ -55,20 +55,20 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     let ports = sysfs.list("class/tty").into_iter();
     let ports =
         ports.filter(|path| !is_virtual_console(&name(path)) && path.join("device").exists());
-    for path in ports.filter(own) {
-        let there = text(&path.join("type")).as_deref() != Some(NO_UART)
+    for path in ports.filter(is_onboard) {
+        let present = text(&path.join("type")).as_deref() != Some(NO_UART)
             && !consoles.contains(&name(&path).as_str());
-        found.extend(there.then(|| onboard_device("serial", &name(&path), &path, false)).flatten());
+        found.extend(present.then(|| onboard_device("serial", &name(&path), &path, false)).flatten());
     }
-    for path in sysfs.list("class/i2c-dev").into_iter().filter(own) {
+    for path in sysfs.list("class/i2c-dev").into_iter().filter(is_onboard) {
         let number = name(&path).trim_start_matches("i2c-").to_string();
         found.extend(onboard_device("i2c", &number, &path, true));
     }
-    for path in sysfs.list("bus/gpio/devices").into_iter().filter(own) {
+    for path in sysfs.list("bus/gpio/devices").into_iter().filter(is_onboard) {
         let number = name(&path).trim_start_matches("gpiochip").to_string();
         found.extend(onboard_device("gpio", &number, &path, true));
     }
-    found.sort_by(|one, other| one.offered.key.cmp(&other.offered.key));
+    found.sort_by(|left, other| left.offered.key.cmp(&other.offered.key));
     if found.len() > OFFERED_DEVICES_MAX as usize {
         tracing::warn!(devices = found.len(), offered = OFFERED_DEVICES_MAX, "too many devices");
         found.truncate(OFFERED_DEVICES_MAX as usize);
@@ -99,8 +99,8 @@ fn usb(path: &Path) -> Option<Device> {
     }
     // `devnum` changes on every plug-in, so a replugged device counts as a new device. Any process
     // that had it open has lost its handle.
-    let turn: u32 = number(&path.join("devnum")).unwrap_or(0);
-    let key = format!("{}@{}#{turn}", ids.get(1).unwrap_or(&numbers), name(path));
+    let devnum: u32 = number(&path.join("devnum")).unwrap_or(0);
+    let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&numbers), name(path));
     let offered = OfferedDevice { key, ids, shared: false, taken: false };
     (!nodes.is_empty()).then_some(Device { offered, nodes })
 }
@@ -120,12 +120,12 @@ fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option
 fn hardware_name(path: &Path) -> Option<String> {
     let real = path.canonicalize().ok()?;
     let parts: Vec<String> = real.iter().map(|part| part.to_string_lossy().into_owned()).collect();
-    let named = |part: &&String| {
+    let is_name = |part: &&String| {
         let (address, kind) = part.split_once('.').unwrap_or_default();
         let hex = address.len() >= 4 && address.bytes().all(|b| b.is_ascii_hexdigit());
         hex && !kind.is_empty() && is_label_safe(part)
     };
-    parts.iter().rev().find(named).cloned()
+    parts.iter().rev().find(is_name).cloned()
 }
 
 /// Collects the character devices of a USB device and its drivers, excluding downstream USB
@@ -136,19 +136,19 @@ fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<DeviceNode>) -> b
         return false;
     }
     // Also check the interface class, because the block device appears slightly later.
-    let mut machines = text(&directory.join("bInterfaceClass")).as_deref() == Some(STORAGE);
+    let mut host_owned = text(&directory.join("bInterfaceClass")).as_deref() == Some(STORAGE);
     for child in entries(directory) {
         // Symlinks point to drivers, subsystems and the parent, so they are not followed.
         let link = child.symlink_metadata().is_ok_and(|meta| meta.is_symlink());
         if link || child.join("idVendor").exists() {
             continue;
         }
-        machines |= match name(&child).as_str() {
+        host_owned |= match name(&child).as_str() {
             "block" | "net" => true,
             _ => nodes_below(&child, depth - 1, nodes),
         };
     }
-    machines
+    host_owned
 }
 
 /// Returns the character device that a sysfs directory describes.

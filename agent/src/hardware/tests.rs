@@ -63,9 +63,9 @@ fn a_usb_device_is_detected_with_its_device_nodes() {
     assert_eq!(offered.key, "usb:10c4:ea60:AB01@1-1.4#4");
     assert_eq!(offered.ids, ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01"]);
     assert!(!offered.shared && !offered.taken);
-    let named: Vec<(&str, u32, u32)> =
+    let device_nodes: Vec<(&str, u32, u32)> =
         nodes.iter().map(|n| (n.name.as_str(), n.major, n.minor)).collect();
-    assert_eq!(named, [("ttyUSB0", 188, 0), ("bus/usb/001/004", 189, 3)]);
+    assert_eq!(device_nodes, [("ttyUSB0", 188, 0), ("bus/usb/001/004", 189, 3)]);
 }
 
 #[test]
@@ -227,31 +227,31 @@ fn small_temperature_changes_are_not_reported() {
         tree.put(&[("class/thermal/thermal_zone0/temp", milli)]);
         tree.read()
     };
-    let mut seen = at("50000");
-    let mut told = vec![50];
+    let mut reading = at("50000");
+    let mut reported = vec![50];
     for milli in ["51000", "52900", "53100", "51000", "49900"] {
-        seen = at(milli).merged_with(&seen);
-        told.extend(seen.vitals.temperature_c);
+        reading = at(milli).merged_with(&reading);
+        reported.extend(reading.vitals.temperature_c);
     }
-    assert_eq!(told, [50, 50, 50, 53, 53, 49]);
+    assert_eq!(reported, [50, 50, 50, 53, 53, 49]);
 }
 
 #[tokio::test]
 async fn usb_hotplug_is_reported() {
     let tree = FakeSysfs::new();
     let watcher = HardwareWatcher::new(tree.0.path(), tree.0.path(), false);
-    let mut seen = watcher.watch();
-    assert!(seen.borrow_and_update().devices.is_empty());
+    let mut updates = watcher.watch();
+    assert!(updates.borrow_and_update().devices.is_empty());
     watcher.poll().await;
-    assert!(!seen.has_changed().expect("it watches"), "nothing is new");
+    assert!(!updates.has_changed().expect("it watches"), "nothing is new");
     add_usb_serial(&tree, "1-1.2", "x");
     watcher.poll().await;
-    assert!(seen.has_changed().expect("it watches"));
-    assert_eq!(seen.borrow_and_update().offered()[0].ids[0], "usb:10c4:ea60");
+    assert!(updates.has_changed().expect("it watches"));
+    assert_eq!(updates.borrow_and_update().offered()[0].ids[0], "usb:10c4:ea60");
     fs::remove_file(tree.0.path().join("bus/usb/devices/1-1.2")).expect("pulled");
     fs::remove_file(tree.0.path().join("class/tty/ttyUSB0")).expect("pulled");
     watcher.poll().await;
-    assert!(seen.borrow_and_update().devices.is_empty());
+    assert!(updates.borrow_and_update().devices.is_empty());
 }
 
 #[test]

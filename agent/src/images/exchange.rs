@@ -54,20 +54,20 @@ impl Exchange {
         reference: String,
         digest: Option<String>,
     ) -> Option<Vec<NodeObservation>> {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let number = {
-            let mut asked = self.pending();
-            if asked.sessions == 0 {
+            let mut pending = self.pending();
+            if pending.sessions == 0 {
                 return None;
             }
-            asked.last += 1;
-            let number = asked.last;
-            asked.waiting.insert(number, (HolderQuery { number, reference, digest }, answer));
+            pending.last += 1;
+            let number = pending.last;
+            pending.waiting.insert(number, (HolderQuery { number, reference, digest }, sender));
             number
         };
         let _forget = QueryGuard(self, number);
         self.changed.send_modify(|n| *n += 1);
-        tokio::time::timeout(RESPONSE_TIMEOUT, answered).await.ok()?.ok()
+        tokio::time::timeout(RESPONSE_TIMEOUT, receiver).await.ok()?.ok()
     }
 
     /// Registers a session that can query the leader.
@@ -84,8 +84,8 @@ impl Exchange {
     /// Delivers the leader's response, or drops it if the caller is gone.
     pub fn respond(&self, number: u64, holders: Vec<NodeObservation>) {
         let waiting = self.pending().waiting.remove(&number);
-        if let Some((_, answer)) = waiting {
-            let _ = answer.send(holders);
+        if let Some((_, sender)) = waiting {
+            let _ = sender.send(holders);
         }
     }
 
@@ -113,11 +113,11 @@ pub struct QuerySession<'a> {
 impl QuerySession<'_> {
     /// Returns the queries that this session has not sent yet.
     pub fn take_unsent(&mut self) -> Vec<HolderQuery> {
-        let asked = self.exchange.pending();
+        let pending = self.exchange.pending();
         let unasked =
-            asked.waiting.range(self.last_sent + 1..).map(|(_, (inquiry, _))| inquiry.clone());
+            pending.waiting.range(self.last_sent + 1..).map(|(_, (inquiry, _))| inquiry.clone());
         let unasked: Vec<HolderQuery> = unasked.collect();
-        self.last_sent = asked.last;
+        self.last_sent = pending.last;
         unasked
     }
 }
@@ -140,8 +140,8 @@ mod tests {
         let mut first = exchange.register_session();
         assert!(first.take_unsent().is_empty());
         let mut changes = exchange.query_changes();
-        let mut asking = Box::pin(exchange.find_holders("x".into(), Some("d".into())));
-        assert!(poll!(asking.as_mut()).is_pending());
+        let mut query = Box::pin(exchange.find_holders("x".into(), Some("d".into())));
+        assert!(poll!(query.as_mut()).is_pending());
         changes.changed().await.unwrap();
         let inquiry = first.take_unsent().remove(0);
         assert_eq!((inquiry.reference.as_str(), inquiry.digest.as_deref()), ("x", Some("d")));
@@ -150,7 +150,7 @@ mod tests {
         let mut second = exchange.register_session();
         assert_eq!(second.take_unsent(), std::slice::from_ref(&inquiry));
         exchange.respond(inquiry.number, vec![]);
-        assert_eq!(asking.await, Some(vec![]));
+        assert_eq!(query.await, Some(vec![]));
         exchange.respond(inquiry.number, vec![]);
 
         let mut dropped = Box::pin(exchange.find_holders("y".into(), None));

@@ -65,11 +65,11 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     progress: Progress<'_>,
     work: impl FnOnce(Feed, ProgressSender) -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
-    let (pieces, received) = mpsc::channel(CHUNKS_MAX);
+    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
     let (notes, mut lines) = mpsc::channel(PROGRESS_LINES_MAX);
     let feed = Feed { pieces: received, current: Bytes::new(), ended: false };
     let mut job = tokio::task::spawn_blocking(move || work(feed, ProgressSender(notes)));
-    let feeding = pump(reader, pieces);
+    let feeding = pump(reader, chunks);
     tokio::pin!(feeding);
     let mut fed = false;
     loop {
@@ -87,17 +87,17 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 }
 
 /// Returns early if the worker finishes, since it may not need the whole stream.
-async fn pump(reader: impl AsyncRead, pieces: mpsc::Sender<Chunk>) {
+async fn pump(reader: impl AsyncRead, chunks: mpsc::Sender<Chunk>) {
     tokio::pin!(reader);
     loop {
         let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
-        let piece = match reader.read_buf(&mut buffer).await {
+        let chunk = match reader.read_buf(&mut buffer).await {
             Ok(0) => Chunk::End,
             Ok(_) => Chunk::Bytes(buffer.freeze()),
             Err(error) => Chunk::Failed(error),
         };
-        let last = !matches!(piece, Chunk::Bytes(_));
-        if pieces.send(piece).await.is_err() || last {
+        let last = !matches!(chunk, Chunk::Bytes(_));
+        if chunks.send(chunk).await.is_err() || last {
             return;
         }
     }

@@ -161,9 +161,9 @@ impl Images {
     }
 
     /// Enables fetching missing images from other nodes.
-    pub fn enable_peer_fetch(&self, links: Arc<Links>, own: NodeId) {
+    pub fn enable_peer_fetch(&self, links: Arc<Links>, local_id: NodeId) {
         // A second call is a no-op, since a node has only one endpoint.
-        let _ = self.peers.set(PeerFetcher::new(links, own, Arc::clone(&self.exchange)));
+        let _ = self.peers.set(PeerFetcher::new(links, local_id, Arc::clone(&self.exchange)));
     }
 
     /// Returns the image information that is exchanged with the leader.
@@ -357,11 +357,11 @@ impl Images {
     ///
     /// # Errors
     /// The reference is invalid.
-    pub async fn parts(&self, reference: &str, own: &str) -> Result<Option<PeerImage>, ImageError> {
+    pub async fn parts(&self, reference: &str, local_name: &str) -> Result<Option<PeerImage>, ImageError> {
         let (store, reference) = (Arc::clone(&self.store), reference.parse::<ImageReference>()?);
-        let look = move || store.parts(&reference);
-        let parts = tokio::task::spawn_blocking(look).await.map_err(|_| ImageError::Stopped)?;
-        Ok(parts.map(|parts| source::to_peer_image(parts, own)))
+        let lookup = move || store.parts(&reference);
+        let parts = tokio::task::spawn_blocking(lookup).await.map_err(|_| ImageError::Stopped)?;
+        Ok(parts.map(|parts| source::to_peer_image(parts, local_name)))
     }
 
     /// Opens a local blob and returns it with its size.
@@ -384,8 +384,8 @@ impl Images {
         progress: Progress<'_>,
     ) -> Result<(), ImageError> {
         // Another pull may have fetched the image since the first check.
-        let here = self.local(reference).await?.is_some();
-        if here && !force_pull {
+        let is_local = self.local(reference).await?.is_some();
+        if is_local && !force_pull {
             return Ok(());
         }
         let mut tried = FetchAttempts::default();
@@ -398,7 +398,7 @@ impl Images {
         let pulled = self.registry.pull(&self.store, reference, login, progress).await;
         let Err(error) = pulled else { return Ok(()) };
         let error = ImageError::from(error);
-        if here {
+        if is_local {
             return Err(error);
         }
         let Some(neighbours) = self.peers.get() else { return Err(error) };

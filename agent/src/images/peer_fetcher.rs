@@ -62,12 +62,12 @@ impl FetchAttempts {
         if self.failures.is_empty() {
             return self.queried.then(|| format!("no other node can provide the image{mute}"));
         }
-        let named = self.failures.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
+        let listed = self.failures.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
         let more = match self.failures.len().saturating_sub(NAMED_MAX) {
             0 => String::new(),
             more => format!("; and {more} more"),
         };
-        Some(format!("other nodes{mute}: {named}{more}"))
+        Some(format!("other nodes{mute}: {listed}{more}"))
     }
 
     fn record_failure(&mut self, node: &str, error: &ImportError) {
@@ -85,8 +85,8 @@ impl FetchAttempts {
 }
 
 impl PeerFetcher {
-    pub(super) fn new(links: Arc<Links>, own: NodeId, exchange: Arc<Exchange>) -> Self {
-        Self { links, own, exchange, bans: Mutex::default() }
+    pub(super) fn new(links: Arc<Links>, local_id: NodeId, exchange: Arc<Exchange>) -> Self {
+        Self { links, own: local_id, exchange, bans: Mutex::default() }
     }
 
     /// Fetches an image from a node that holds it. Holders are found through the leader, or by
@@ -126,13 +126,13 @@ impl PeerFetcher {
         &self,
         whom: Candidates,
         store: &Arc<Store>,
-        wanted: ImageSelector<'_>,
+        selector: ImageSelector<'_>,
         tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         let mut import = None;
         let result =
-            self.fetch_with_retries(&whom, &mut import, store, wanted, tried, progress).await;
+            self.fetch_with_retries(&whom, &mut import, store, selector, tried, progress).await;
         if let Some(import) = import {
             import.finish().await?;
         }
@@ -148,7 +148,7 @@ impl PeerFetcher {
         tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        for turn in 1.. {
+        for attempt in 1.. {
             // Query on every attempt, because another node may have fetched the image since.
             let candidates = match whom {
                 Candidates::FromLeader => self.holders_from_leader(reference, tried).await,
@@ -158,12 +158,12 @@ impl PeerFetcher {
             let mut offers = self.offers(candidates, reference, tried).await;
             offers.retain(|offered| digests.is_empty() || is_one_of(&offered.parts, digests));
             for offered in offers {
-                let begun = match import {
-                    Some(begun) => begun,
+                let active_import = match import {
+                    Some(active_import) => active_import,
                     None => import.insert(Import::begin(store, reference).await?),
                 };
                 let name = offered.name.clone();
-                match self.import_from(begun, &offered, progress).await {
+                match self.import_from(active_import, &offered, progress).await {
                     Ok(()) => return Ok(true),
                     Err(error) if error.is_local() => return Err(error.into()),
                     Err(error) if is_busy(&error) => busy = Some(name),
@@ -176,7 +176,7 @@ impl PeerFetcher {
                 }
             }
             let Some(name) = busy else { break };
-            if turn == BUSY_ATTEMPTS_MAX {
+            if attempt == BUSY_ATTEMPTS_MAX {
                 tried.failures.push(format!("{name}: busy serving other nodes"));
                 break;
             }
@@ -224,9 +224,9 @@ impl PeerFetcher {
     }
 
     fn known_nodes(&self) -> Vec<NodeId> {
-        let mut seen = self.links.directory().observations();
-        seen.retain(|seen| seen.node_id != self.own && seen.role != NodeRole::Master);
-        seen.into_iter().map(|seen| seen.node_id).take(QUERIED_NODES_MAX).collect()
+        let mut observations = self.links.directory().observations();
+        observations.retain(|observations| observations.node_id != self.own && observations.role != NodeRole::Master);
+        observations.into_iter().map(|observations| observations.node_id).take(QUERIED_NODES_MAX).collect()
     }
 
     /// Queries nodes for their copy of an image. Sorts the offers newest image first; ties keep the
@@ -246,12 +246,12 @@ impl PeerFetcher {
         let reference = &reference.to_string();
         // Collect the futures first, because the compiler cannot prove that a closure inside the
         // stream is `Send`.
-        let asking: Vec<_> =
+        let queries: Vec<_> =
             candidates.iter().map(|node| query_image(&self.links, node, reference)).collect();
-        let answers: Vec<_> = stream::iter(asking).buffered(QUERY_CONCURRENCY).collect().await;
+        let responses: Vec<_> = stream::iter(queries).buffered(QUERY_CONCURRENCY).collect().await;
         let mut offers: Vec<PeerOffer> = Vec::new();
-        for (node, answer) in candidates.iter().zip(answers) {
-            match answer {
+        for (node, response) in candidates.iter().zip(responses) {
+            match response {
                 Ok(offered) => offers.extend(offered),
                 Err(error) => {
                     let error: &dyn Error = &error;
@@ -288,8 +288,8 @@ type ImageSelector<'a> = (&'a ImageReference, &'a [String]);
 
 fn is_one_of(parts: &Parts, digests: &[String]) -> bool {
     let index = parts.index.as_ref().map(|index| &index.digest);
-    let own = std::iter::once(parts.digest()).chain(index);
-    own.map(ToString::to_string).any(|digest| digests.contains(&digest))
+    let image_digests = std::iter::once(parts.digest()).chain(index);
+    image_digests.map(ToString::to_string).any(|digest| digests.contains(&digest))
 }
 
 /// The nodes to query for an image.

@@ -36,7 +36,7 @@ impl Pulls {
         F: Future<Output = Result<(), ImageError>>,
     {
         let slot = self.slot(reference);
-        let seen = slot.finished.load(Ordering::Acquire);
+        let finished_before = slot.finished.load(Ordering::Acquire);
         let mut last = match slot.last.try_lock() {
             Ok(last) => last,
             Err(_) => {
@@ -44,7 +44,7 @@ impl Pulls {
                 slot.last.lock().await
             }
         };
-        if slot.finished.load(Ordering::Acquire) != seen
+        if slot.finished.load(Ordering::Acquire) != finished_before
             && let Some(outcome) = &*last
         {
             return outcome.clone().map_err(ImageError::Shared);

@@ -46,8 +46,8 @@ pub(super) async fn query_image(
     reference: &str,
 ) -> Result<Option<PeerOffer>, PeerQueryError> {
     let request = PeerRequest::Image { reference: reference.to_owned() };
-    let asking = async { Ok::<_, PeerQueryError>(send_request(links, node, &request).await?.0) };
-    match timeout(QUERY_TIMEOUT, asking).await.map_err(|_| PeerQueryError::Timeout)?? {
+    let query = async { Ok::<_, PeerQueryError>(send_request(links, node, &request).await?.0) };
+    match timeout(QUERY_TIMEOUT, query).await.map_err(|_| PeerQueryError::Timeout)?? {
         PeerReply::Image(image) => {
             let name = image.node_name.clone();
             Ok(Some(PeerOffer { node: node.clone(), name, parts: parts(image)? }))

@@ -123,9 +123,9 @@ async fn bad_input_is_reported() {
     assert!(matches!(error, ImageError::Reference(_)), "{error}");
     let error = images.load(&b"not an archive"[..], &Naming::default(), &|_| {}).await.unwrap_err();
     assert!(matches!(error, ImageError::Archive(_)), "{error}");
-    let whole = archive("x", "y");
+    let bytes = archive("x", "y");
     let error =
-        images.load(&whole[..whole.len() / 2], &Naming::default(), &|_| {}).await.unwrap_err();
+        images.load(&bytes[..bytes.len() / 2], &Naming::default(), &|_| {}).await.unwrap_err();
     assert!(error.reason().contains("truncated"), "{}", error.reason());
     assert!(images.list().is_empty());
 }

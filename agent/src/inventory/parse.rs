@@ -37,25 +37,25 @@ pub enum ParseError {
 /// # Errors
 /// The text is invalid. The error names the invalid part and the expected form.
 pub fn parse_resources(text: &str) -> Result<ResourceOverrides, ParseError> {
-    let mut said = ResourceOverrides::default();
+    let mut overrides = ResourceOverrides::default();
     let mut names = BTreeSet::new();
     for (name, value) in pairs(text)? {
         if !names.insert(name) {
             return Err(ParseError::Twice(name.into()));
         }
         match name {
-            "cpus" => said.cpus_milli = Some(thousandths(name, value)?),
-            "mem" => said.mem_bytes = Some(mebibytes(name, value)?),
-            "disk" => said.disk_bytes = Some(mebibytes(name, value)?),
+            "cpus" => overrides.cpus_milli = Some(thousandths(name, value)?),
+            "mem" => overrides.mem_bytes = Some(mebibytes(name, value)?),
+            "disk" => overrides.disk_bytes = Some(mebibytes(name, value)?),
             "gpus" => {
                 let gpus = value.parse().map_err(|_| ParseError::BadGpus(value.into()))?;
-                said.gpus = Some(gpus);
+                overrides.gpus = Some(gpus);
             }
-            "ports" => said.ports = Some(ports(value)?),
+            "ports" => overrides.ports = Some(ports(value)?),
             _ => return Err(ParseError::UnknownResource(name.into())),
         }
     }
-    Ok(said)
+    Ok(overrides)
 }
 
 /// Parses `rack:1;zone:a`.
@@ -182,8 +182,8 @@ mod tests {
             ("ports:[0-8]", "port range 0-8 is empty or begins at 0"),
         ];
         for (text, expected) in cases {
-            let said = parse_resources(text).map_err(|error| error.to_string());
-            assert_eq!(said, Err(expected.to_string()), "{text}");
+            let result = parse_resources(text).map_err(|error| error.to_string());
+            assert_eq!(result, Err(expected.to_string()), "{text}");
         }
     }
 

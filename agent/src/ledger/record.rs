@@ -101,7 +101,7 @@ pub(super) fn encode(change: &Change) -> Result<EncodedChange, LedgerError> {
         Change::RemoveAssignment(id) => {
             EncodedChange::Remove { prefix: prefix(KIND_ASSIGNMENT, id, None) }
         }
-        Change::PutRecord(id, facts) => put(prefix(KIND_FACTS, id, None), facts)?,
+        Change::PutRecord(id, record) => put(prefix(KIND_FACTS, id, None), record)?,
         Change::RemoveRecord(id) => EncodedChange::Remove { prefix: prefix(KIND_FACTS, id, None) },
         Change::PutStatus(status) => {
             put(prefix(KIND_STATUS, &status.task_id, Some(status.sequence)), status)?

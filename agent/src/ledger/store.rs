@@ -171,8 +171,8 @@ impl Store {
 
     /// Removes every part of a record, both on disk and in the pending batch.
     fn remove(&self, gathered: &mut WriteBatch, prefix: &[u8]) -> Result<(), LedgerError> {
-        let here = gathered.range_mut(prefix.to_vec()..);
-        for (_, value) in here.take_while(|(key, _)| key.starts_with(prefix)) {
+        let entries = gathered.range_mut(prefix.to_vec()..);
+        for (_, value) in entries.take_while(|(key, _)| key.starts_with(prefix)) {
             *value = None;
         }
         for key in self.db.scan_prefix(prefix).keys() {

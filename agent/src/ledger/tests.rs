@@ -58,10 +58,10 @@ async fn everything_written_is_read_back_after_reopening() {
         ])
         .await
         .unwrap();
-    let (told, heard) = channel();
-    let kept = vec![Change::PutStatus(status("a", 3, TaskState::Running))];
-    ledger.write_with_retry(kept, move || told.send(()).unwrap()).unwrap();
-    heard.recv().unwrap();
+    let (sender, receiver) = channel();
+    let changes = vec![Change::PutStatus(status("a", 3, TaskState::Running))];
+    ledger.write_with_retry(changes, move || sender.send(()).unwrap()).unwrap();
+    receiver.recv().unwrap();
     drop(ledger);
 
     let (ledger, contents) = open(directory.path()).unwrap();

@@ -139,29 +139,29 @@ pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
 }
 
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
-/// overlap `taken`, because those belong to other networks.
-pub fn remote_ranges(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let given = u32::from(share.given).max(GIVEN_MIN).next_power_of_two();
-    let prefix = SHARE_PREFIX - u8::try_from(given.ilog2()).unwrap_or(SHARE_PREFIX);
+/// overlap `in_use`, because those belong to other networks.
+pub fn remote_ranges(share: SubnetShare, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
+    let assigned = u32::from(share.given).max(GIVEN_MIN).next_power_of_two();
+    let prefix = SHARE_PREFIX - u8::try_from(assigned.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
         .into_iter()
         .map(|range| Subnet::containing(range.0.network(), prefix.max(range.prefix())));
-    let free = ranges.filter(|range| !taken.iter().any(|other| other.overlaps(range)));
+    let free = ranges.filter(|range| !in_use.iter().any(|other| other.overlaps(range)));
     free.map(|range| (range.0.network(), range.0.broadcast())).collect()
 }
 
-/// Returns the first subnet from `preferred`, then `CANDIDATES`, that does not overlap `taken`.
+/// Returns the first subnet from `preferred`, then `CANDIDATES`, that does not overlap `in_use`.
 ///
 /// # Errors
 /// No subnet is free.
 pub fn choose(
     preferred: impl IntoIterator<Item = Subnet>,
-    taken: &[Subnet],
+    in_use: &[Subnet],
 ) -> Result<Subnet, AddressError> {
     preferred
         .into_iter()
         .chain(CANDIDATES)
-        .find(|candidate| !taken.iter().any(|other| other.overlaps(candidate)))
+        .find(|candidate| !in_use.iter().any(|other| other.overlaps(candidate)))
         .ok_or(AddressError::NoneFree)
 }
 
@@ -247,17 +247,17 @@ mod tests {
     #[test]
     fn skips_candidates_in_use() {
         assert_eq!(choose(None, &[]).expect("free"), CANDIDATES[0]);
-        let taken = [subnet("172.16.0.0/12")];
-        assert_eq!(choose(None, &taken).expect("free"), CANDIDATES[2]);
+        let in_use = [subnet("172.16.0.0/12")];
+        assert_eq!(choose(None, &in_use).expect("free"), CANDIDATES[2]);
         let wish = subnet("10.9.0.0/24");
-        assert_eq!(choose(Some(wish), &taken).expect("free"), wish);
+        assert_eq!(choose(Some(wish), &in_use).expect("free"), wish);
         let everything = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"].map(subnet);
         assert!(matches!(choose(Some(wish), &everything), Err(AddressError::NoneFree)));
     }
 
     #[test]
     fn no_two_agents_share_a_subnet() {
-        let share = |number, given| SubnetShare { number, given };
+        let share = |number, assigned| SubnetShare { number, given: assigned };
         let first = |number| shares(share(number, 0)).next();
         let mut seen = BTreeSet::new();
         for number in 0..256 {
@@ -267,14 +267,14 @@ mod tests {
         }
         assert_eq!(first(2).map(|subnet| subnet.to_string()), Some("10.228.8.0/22".into()));
         assert_eq!(first(256), None);
-        let taken = [subnet("10.0.0.0/9"), subnet("10.231.7.0/24")];
-        let second = choose(shares(share(3, 4)), &taken).expect("free");
+        let in_use = [subnet("10.0.0.0/9"), subnet("10.231.7.0/24")];
+        let second = choose(shares(share(3, 4)), &in_use).expect("free");
         assert_eq!(second.to_string(), "10.228.12.0/22");
         let home = [subnet("10.228.13.0/24")];
         assert_eq!(choose(shares(share(3, 4)), &home).expect("free").to_string(), "10.156.12.0/22");
 
-        let ranges = |given, taken: &[Subnet]| -> Vec<String> {
-            let ranges = remote_ranges(share(0, given), taken);
+        let ranges = |assigned, in_use: &[Subnet]| -> Vec<String> {
+            let ranges = remote_ranges(share(0, assigned), in_use);
             ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect()
         };
         assert_eq!(ranges(3, &[]).len(), SHARED.len());

@@ -76,8 +76,8 @@ impl Bridge {
         let (index, subnet) = find_or_create(&links, config, share).await?;
         let others = match share {
             Some(share) => {
-                let taken = links.networks(Some(index)).await.map_err(BridgeError::Link)?;
-                remote_ranges(share, &taken)
+                let in_use = links.networks(Some(index)).await.map_err(BridgeError::Link)?;
+                remote_ranges(share, &in_use)
             }
             None => Vec::new(),
         };
@@ -221,8 +221,8 @@ async fn find_or_create(
         // A previous process exited between creating the bridge and assigning its address.
         Some(index) => index,
         None => {
-            let made = links.create_bridge(name, subnet.gateway()).await;
-            made.map_err(BridgeError::Link)?
+            let created = links.create_bridge(name, subnet.gateway()).await;
+            created.map_err(BridgeError::Link)?
         }
     };
     disable_ipv6(name);
@@ -236,11 +236,11 @@ async fn choose_subnet(
     links: &Netlink,
     config: &NetworkConfig,
     share: Option<SubnetShare>,
-    own: Option<u32>,
+    bridge_index: Option<u32>,
 ) -> Result<Subnet, BridgeError> {
-    let taken = links.networks(own).await.map_err(BridgeError::Link)?;
+    let in_use = links.networks(bridge_index).await.map_err(BridgeError::Link)?;
     if let Some(subnet) = config.subnet {
-        return match taken.iter().find(|other| other.overlaps(&subnet)) {
+        return match in_use.iter().find(|other| other.overlaps(&subnet)) {
             Some(&other) => Err(BridgeError::SubnetOverlap { subnet, other }),
             None => Ok(subnet),
         };
@@ -250,7 +250,7 @@ async fn choose_subnet(
     let before = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
     let again = before.filter(|before| subnet_is_acceptable(*before, config, share));
     let wishes = again.into_iter().chain(share.into_iter().flat_map(shares));
-    let subnet = choose(wishes, &taken).map_err(BridgeError::Choose)?;
+    let subnet = choose(wishes, &in_use).map_err(BridgeError::Choose)?;
     if before != Some(subnet) {
         save_subnet(&path, subnet).map_err(|source| BridgeError::SaveSubnet { path, source })?;
     }

@@ -37,8 +37,8 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
             Err(error) => return Err(error),
         }
     }
-    let at = |wanted: &str| -> BTreeSet<u16> {
-        let found = sockets.iter().filter(|(_, state)| state == wanted);
+    let at = |target_state: &str| -> BTreeSet<u16> {
+        let found = sockets.iter().filter(|(_, state)| state == target_state);
         found.map(|(port, _)| *port).collect()
     };
     let served = ports.map_or_else(|| at(LISTEN), |ports| ports.iter().copied().collect());
@@ -47,9 +47,9 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
 
 /// Parses the local port and the state from a line of `/proc/net/tcp`.
 fn socket(line: &str) -> Option<(u16, String)> {
-    let mut words = line.split_whitespace().skip(1);
-    let (_, port) = words.next()?.rsplit_once(':')?;
-    let state = words.nth(1)?.to_string();
+    let mut fields = line.split_whitespace().skip(1);
+    let (_, port) = fields.next()?.rsplit_once(':')?;
+    let state = fields.nth(1)?.to_string();
     Some((u16::from_str_radix(port, 16).ok()?, state))
 }
 

@@ -119,7 +119,7 @@ impl Netlink {
     }
 
     async fn links(&self) -> Result<Vec<LinkMessage>, LinkError> {
-        let _turn = self.listing.lock().await;
+        let _guard = self.listing.lock().await;
         let links = self.handle.link().get().execute().try_collect();
         links.await.map_err(netlink("list", "interfaces"))
     }
@@ -184,7 +184,7 @@ impl Netlink {
     }
 
     async fn addresses(&self) -> Result<Vec<(u32, Ipv4Addr, u8)>, LinkError> {
-        let _turn = self.listing.lock().await;
+        let _guard = self.listing.lock().await;
         let messages: Vec<_> = self
             .handle
             .address()
@@ -219,7 +219,7 @@ impl Netlink {
             .filter(|(index, ..)| Some(*index) != except)
             .map(|(_, address, prefix)| Subnet::containing(address, prefix))
             .collect();
-        let _turn = self.listing.lock().await;
+        let _guard = self.listing.lock().await;
         let any = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let routes: Vec<RouteMessage> = self
             .handle

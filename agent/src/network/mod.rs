@@ -129,9 +129,9 @@ impl Network {
         publication: PublishMode,
     ) -> Result<Network, NetworkError> {
         let name = &config.bridge;
-        let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let dots = name.chars().all(|c| c == '.');
-        if dots || name.len() > link::INTERFACE_NAME_MAX || !name.chars().all(plain) {
+        if dots || name.len() > link::INTERFACE_NAME_MAX || !name.chars().all(is_valid_char) {
             return Err(NetworkError::BridgeName(name.clone()));
         }
         Ok(Network {
@@ -160,8 +160,8 @@ impl Network {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let bridge = self.open_bridge(share).await?;
         self.remove_attachment(&bridge, task_id).await?;
-        let taken = |error: &NetworkError| matches!(error, NetworkError::PortInUse { .. });
-        retry_while_in_use(taken, || async { self.reserve(task_id, ports, true) }).await?;
+        let is_in_use = |error: &NetworkError| matches!(error, NetworkError::PortInUse { .. });
+        retry_while_in_use(is_in_use, || async { self.reserve(task_id, ports, true) }).await?;
         match self.connect(&bridge, task_id, &namespace, ports).await {
             Ok(attached) => Ok(attached),
             Err(error) => {
@@ -181,7 +181,7 @@ impl Network {
     /// The kernel rejects the request.
     pub async fn detach(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
-        let address = self.tasks().get(task_id).and_then(|place| place.address);
+        let address = self.tasks().get(task_id).and_then(|attachment| attachment.address);
         self.remove_attachment(&bridge, task_id).await?;
         bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
         if let Some(address) = address {
@@ -196,7 +196,7 @@ impl Network {
     /// # Errors
     /// The kernel rejects the request.
     pub async fn unpublish(&self, task_id: &TaskId) -> Result<(), NetworkError> {
-        let ports = self.tasks().get(task_id).map(|place| place.ports.clone()).unwrap_or_default();
+        let ports = self.tasks().get(task_id).map(|attachment| attachment.ports.clone()).unwrap_or_default();
         let bridge = self.bridge.lock().await.clone();
         let Some(bridge) = bridge.filter(|_| !ports.is_empty()) else { return Ok(()) };
         bridge.publishing.change(|maps| maps.retain(|key, _| !ports.contains(key)));
@@ -217,7 +217,7 @@ impl Network {
     ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let ip = {
-            let _turn = self.namespace_permit().await;
+            let _permit = self.namespace_permit().await;
             namespace.address().await.map_err(NetworkError::Namespace)?
         };
         let bridge = self.open_bridge(None).await?;
@@ -237,8 +237,8 @@ impl Network {
     pub async fn prune(&self, live: &[TaskId]) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
         let live: BTreeSet<&TaskId> = live.iter().collect();
-        let known: Vec<TaskId> = self.tasks().keys().cloned().collect();
-        for task_id in known.iter().filter(|task_id| !live.contains(task_id)) {
+        let attached: Vec<TaskId> = self.tasks().keys().cloned().collect();
+        for task_id in attached.iter().filter(|task_id| !live.contains(task_id)) {
             self.forget(&bridge, task_id);
         }
         bridge.keep_veths(&live).await.map_err(NetworkError::Link)?;
@@ -346,7 +346,7 @@ impl Network {
         let keys: Vec<_> = targets(ports, Ipv4Addr::UNSPECIFIED).into_keys().collect();
         let mut tasks = self.tasks();
         for &(transport, port) in &keys {
-            let holder = tasks.iter().find(|(_, place)| place.ports.contains(&(transport, port)));
+            let holder = tasks.iter().find(|(_, attachment)| attachment.ports.contains(&(transport, port)));
             if let Some((by, _)) = holder {
                 return Err(NetworkError::PortPublished { transport, port, by: by.clone() });
             }
@@ -366,11 +366,11 @@ impl Network {
         ports: &[PublishedPort],
     ) -> Result<Attached, NetworkError> {
         let ip = bridge.take_address().map_err(NetworkError::Address)?;
-        if let Some(place) = self.tasks().get_mut(task_id) {
-            place.address = Some(ip);
+        if let Some(attachment) = self.tasks().get_mut(task_id) {
+            attachment.address = Some(ip);
         }
         {
-            let _turn = self.namespace_permit().await;
+            let _permit = self.namespace_permit().await;
             bridge.connect(task_id, namespace, ip).await.map_err(NetworkError::Link)?;
             let (prefix, gateway) = (bridge.subnet.prefix(), bridge.subnet.gateway());
             let configured = namespace.configure(ip, prefix, gateway).await;
@@ -392,8 +392,8 @@ impl Network {
         ip: Ipv4Addr,
         ports: &[PublishedPort],
     ) {
-        if let Some(place) = self.tasks().get_mut(task_id) {
-            place.address = Some(ip);
+        if let Some(attachment) = self.tasks().get_mut(task_id) {
+            attachment.address = Some(ip);
         }
         bridge.publishing.change(|maps| maps.extend(targets(ports, ip)));
     }
@@ -410,12 +410,12 @@ impl Network {
     }
 
     fn forget(&self, bridge: &Bridge, task_id: &TaskId) {
-        let Some(place) = self.tasks().remove(task_id) else { return };
-        if let Some(address) = place.address {
+        let Some(attachment) = self.tasks().remove(task_id) else { return };
+        if let Some(address) = attachment.address {
             bridge.release_address(address);
         }
-        if !place.ports.is_empty() {
-            bridge.publishing.change(|maps| maps.retain(|key, _| !place.ports.contains(key)));
+        if !attachment.ports.is_empty() {
+            bridge.publishing.change(|maps| maps.retain(|key, _| !attachment.ports.contains(key)));
         }
     }
 }
@@ -439,8 +439,8 @@ fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
     let mut maps = PortMaps::new();
     for port in ports.iter().filter(|port| port.host_port != 0) {
         let inside = if port.container_port == 0 { port.host_port } else { port.container_port };
-        for (wanted, transport) in [(port.tcp, Transport::Tcp), (port.udp, Transport::Udp)] {
-            if wanted {
+        for (enabled, transport) in [(port.tcp, Transport::Tcp), (port.udp, Transport::Udp)] {
+            if enabled {
                 maps.insert((transport, port.host_port), SocketAddrV4::new(ip, inside));
             }
         }
@@ -451,13 +451,13 @@ fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
 /// Fails if a host process listens on one of the ports, since nftables would steal its traffic.
 fn check_ports_free(keys: &[(Transport, u16)]) -> Result<(), NetworkError> {
     for transport in [Transport::Tcp, Transport::Udp] {
-        let mut wanted = keys.iter().filter(|(kind, _)| *kind == transport).peekable();
-        if wanted.peek().is_none() {
+        let mut requested = keys.iter().filter(|(kind, _)| *kind == transport).peekable();
+        if requested.peek().is_none() {
             continue;
         }
-        let taken = bramble_net::ports_in_use_of(transport == Transport::Tcp)
+        let in_use = bramble_net::ports_in_use_of(transport == Transport::Tcp)
             .map_err(NetworkError::PortsInUse)?;
-        if let Some(&(_, port)) = wanted.find(|(_, port)| taken.contains(port)) {
+        if let Some(&(_, port)) = requested.find(|(_, port)| in_use.contains(port)) {
             return Err(NetworkError::PortInUse { transport, port });
         }
     }

@@ -122,7 +122,7 @@ impl Namespace {
         F: Future<Output = Result<T, NamespaceError>>,
     {
         let file = self.file.try_clone().map_err(NamespaceError::Thread)?;
-        let (sender, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         std::thread::Builder::new()
             .name("netns".to_string())
             .stack_size(STACK_BYTES)
@@ -131,7 +131,7 @@ impl Namespace {
                 let _ = sender.send(work_inside(&file, work));
             })
             .map_err(NamespaceError::Thread)?;
-        answer.await.map_err(|_| NamespaceError::Lost)?
+        receiver.await.map_err(|_| NamespaceError::Lost)?
     }
 }
 

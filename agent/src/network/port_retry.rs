@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Retries `attempt` while `taken` says that the port is in use, for at most `PORT_RELEASE_TIMEOUT`.
+/// Retries `attempt` while `is_in_use` says that the port is in use, for at most `PORT_RELEASE_TIMEOUT`.
 pub(super) async fn retry_while_in_use<T, E, F>(
-    taken: impl Fn(&E) -> bool,
+    is_in_use: impl Fn(&E) -> bool,
     attempt: impl Fn() -> F,
 ) -> Result<T, E>
 where
@@ -18,7 +18,7 @@ where
     let until = Instant::now() + PORT_RELEASE_TIMEOUT;
     loop {
         match attempt().await {
-            Err(error) if taken(&error) && Instant::now() < until => {
+            Err(error) if is_in_use(&error) && Instant::now() < until => {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             outcome => return outcome,

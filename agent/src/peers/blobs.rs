@@ -43,13 +43,13 @@ pub(super) async fn send(
     write_frame(send, &PeerReply::Blob { size }).await?;
     let mut file = File::from_std(file);
     file.seek(SeekFrom::Start(offset)).await.map_err(PeerError::Read)?;
-    let mut piece = vec![0; CHUNK_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        let count = file.read(&mut piece).await.map_err(PeerError::Read)?;
+        let count = file.read(&mut chunk).await.map_err(PeerError::Read)?;
         if count == 0 {
             return Ok(());
         }
-        let written = timeout(CHUNK_TIMEOUT, send.write_all(&piece[..count])).await;
+        let written = timeout(CHUNK_TIMEOUT, send.write_all(&chunk[..count])).await;
         written.map_err(|_| PeerError::Stalled)?.map_err(PeerError::Send)?;
     }
 }

@@ -48,7 +48,7 @@ struct Node {
     dir: tempfile::TempDir,
 }
 
-fn node(ca: &ClusterCa, name: &str, manner: ServeMode) -> Arc<Node> {
+fn node(ca: &ClusterCa, name: &str, mode: ServeMode) -> Arc<Node> {
     let key = NodeKey::generate().unwrap();
     let id = key.node_id();
     let certificate = ca.issue(key.public_key(), &id, NodeRole::Agent).unwrap();
@@ -60,14 +60,14 @@ fn node(ca: &ClusterCa, name: &str, manner: ServeMode) -> Arc<Node> {
     let links = Arc::new(Links::new(Arc::clone(&endpoint), Arc::new(Directory::default())));
     images.enable_peer_fetch(Arc::clone(&links), id.clone());
     let peers = Arc::new(PeerServer::new(Arc::clone(&images), name.to_owned()));
-    let (asked, busy) = (Mutex::default(), AtomicUsize::new(0));
+    let (offsets, busy) = (Mutex::default(), AtomicUsize::new(0));
     let node =
-        Arc::new(Node { id, images, peers, endpoint, links, requested_offsets: asked, busy, dir });
+        Arc::new(Node { id, images, peers, endpoint, links, requested_offsets: offsets, busy, dir });
     let serving = Arc::clone(&node);
     tokio::spawn(async move {
         while let Some(link) = serving.endpoint.accept().await {
-            let (node, manner) = (Arc::clone(&serving), manner.clone());
-            tokio::spawn(async move { node.serve(link, manner).await });
+            let (node, mode) = (Arc::clone(&serving), mode.clone());
+            tokio::spawn(async move { node.serve(link, mode).await });
         }
     });
     node
@@ -100,15 +100,15 @@ impl Node {
         entries.map(|entry| entry.unwrap().path()).next()
     }
 
-    async fn serve(self: &Arc<Self>, link: Link, manner: ServeMode) {
-        if matches!(manner, ServeMode::Agent) {
+    async fn serve(self: &Arc<Self>, link: Link, mode: ServeMode) {
+        if matches!(mode, ServeMode::Agent) {
             return self.peers.serve(link).await;
         }
         while let Ok((send, receive)) = link.connection.accept_bi().await {
-            let (node, manner) = (Arc::clone(self), manner.clone());
+            let (node, mode) = (Arc::clone(self), mode.clone());
             let connection = link.connection.clone();
             tokio::spawn(
-                async move { node.serve_with_fault(connection, send, receive, manner).await },
+                async move { node.serve_with_fault(connection, send, receive, mode).await },
             );
         }
     }
@@ -119,7 +119,7 @@ impl Node {
         connection: quinn::Connection,
         mut send: SendStream,
         mut receive: RecvStream,
-        manner: ServeMode,
+        mode: ServeMode,
     ) {
         let request = read_frame::<PeerRequest>(&mut receive).await.unwrap().unwrap();
         let PeerRequest::Blob { digest, offset } = request else {
@@ -135,14 +135,14 @@ impl Node {
             blobs::send(&self.images, &digest, offset, &mut send).await.unwrap();
             return send.finish().unwrap();
         }
-        if matches!(manner, ServeMode::BusyOnce) && self.busy.fetch_add(1, Ordering::SeqCst) == 0 {
+        if matches!(mode, ServeMode::BusyOnce) && self.busy.fetch_add(1, Ordering::SeqCst) == 0 {
             write_frame(&mut send, &PeerReply::Busy).await.unwrap();
             return send.finish().unwrap();
         }
         self.requested_offsets.lock().unwrap().push(offset);
         write_frame(&mut send, &PeerReply::Blob { size }).await.unwrap();
         let start = offset as usize;
-        match manner {
+        match mode {
             ServeMode::Agent | ServeMode::Correct | ServeMode::BusyOnce => {
                 send.write_all(&bytes[start..]).await.unwrap()
             }
@@ -221,7 +221,7 @@ async fn the_leader_says_who_holds_it_and_where_that_is() {
     let (node_id, address) = (holder.id.clone(), holder.address());
     let reference = name.clone();
     tokio::spawn(async move {
-        let (mut session, mut news) = (exchange.register_session(), exchange.query_changes());
+        let (mut session, mut changes) = (exchange.register_session(), exchange.query_changes());
         loop {
             for inquiry in session.take_unsent() {
                 assert_eq!(inquiry.reference, reference);
@@ -229,7 +229,7 @@ async fn the_leader_says_who_holds_it_and_where_that_is() {
                 let holder = NodeObservation { node_id, role, addresses: vec![address] };
                 exchange.respond(inquiry.number, vec![holder]);
             }
-            news.changed().await.unwrap();
+            changes.changed().await.unwrap();
         }
     });
     tokio::task::yield_now().await;
@@ -243,30 +243,30 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
     }
     let ca = ClusterCa::generate("c").unwrap();
     let cut = node(&ca, "cut", ServeMode::Truncated(700_000));
-    let well = node(&ca, "well", ServeMode::Correct);
-    let asking = node(&ca, "asking", ServeMode::Correct);
+    let healthy = node(&ca, "well", ServeMode::Correct);
+    let client = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     cut.load(&name, &large()).await;
-    well.load(&name, &large()).await;
-    asking.discover(&cut);
-    let error = asking.ensure(&name).await.unwrap_err().reason();
+    healthy.load(&name, &large()).await;
+    client.discover(&cut);
+    let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "the registry: {error}");
     assert!(error.contains("scripted: transfer of layer"), "the node: {error}");
     assert_eq!(cut.take_requested_offsets(), [0]);
-    assert_eq!(asking.partial().unwrap().metadata().unwrap().len(), 700_000);
+    assert_eq!(client.partial().unwrap().metadata().unwrap().len(), 700_000);
 
     // Simulates a restarted agent that has the same partial files and uses another peer.
     let dir = tempfile::tempdir().unwrap();
     let copied = dir.path().join("partial");
     std::fs::create_dir(&copied).unwrap();
-    let partial = asking.partial().unwrap();
+    let partial = client.partial().unwrap();
     std::fs::copy(&partial, copied.join(partial.file_name().unwrap())).unwrap();
     let images = Images::open(dir.path(), ImagesConfig::default()).unwrap();
-    asking.discover(&well);
-    images.enable_peer_fetch(Arc::clone(&asking.links), asking.id.clone());
+    client.discover(&healthy);
+    images.enable_peer_fetch(Arc::clone(&client.links), client.id.clone());
     let image = within(images.ensure(&name, &[], false, None, &|_| {})).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
-    assert_eq!((cut.take_requested_offsets(), well.take_requested_offsets()).1, [700_000]);
+    assert_eq!((cut.take_requested_offsets(), healthy.take_requested_offsets()).1, [700_000]);
 }
 
 #[tokio::test]
@@ -275,27 +275,27 @@ async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
-    let asking = node(&ca, "asking", ServeMode::Correct);
-    let partials = asking.dir.path().join("partial");
+    let client = node(&ca, "asking", ServeMode::Correct);
+    let partials = client.dir.path().join("partial");
     let vanishing = node(&ca, "vanishing", ServeMode::Disconnecting(500_000, partials));
-    let well = node(&ca, "well", ServeMode::Correct);
+    let healthy = node(&ca, "well", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     // The node with the newest image is tried first.
-    well.load(&name, &large()).await;
+    healthy.load(&name, &large()).await;
     within(async {
-        let earlier = well.images.list()[0].created_unix_s;
+        let earlier = healthy.images.list()[0].created_unix_s;
         while vanishing.images.list().first().is_none_or(|i| i.created_unix_s == earlier) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             vanishing.load(&name, &large()).await;
         }
     })
     .await;
-    asking.discover(&vanishing);
-    asking.discover(&well);
-    let image = asking.ensure(&name).await.unwrap();
+    client.discover(&vanishing);
+    client.discover(&healthy);
+    let image = client.ensure(&name).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
     assert_eq!(
-        (vanishing.take_requested_offsets(), well.take_requested_offsets()),
+        (vanishing.take_requested_offsets(), healthy.take_requested_offsets()),
         (vec![0], vec![500_000])
     );
 }
@@ -307,21 +307,21 @@ async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
     }
     let ca = ClusterCa::generate("c").unwrap();
     let corrupt = node(&ca, "corrupt", ServeMode::Corrupt);
-    let asking = node(&ca, "asking", ServeMode::Correct);
+    let client = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     corrupt.load(&name, &large()).await;
-    asking.discover(&corrupt);
-    let error = asking.ensure(&name).await.unwrap_err().reason();
+    client.discover(&corrupt);
+    let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("the peer sent corrupt data"), "{error}");
     assert_eq!(corrupt.take_requested_offsets(), [0]);
-    assert_eq!(length_in(&asking.dir.path().join("partial")), 0, "thrown away");
-    asking.ensure(&name).await.unwrap_err();
+    assert_eq!(length_in(&client.dir.path().join("partial")), 0, "thrown away");
+    client.ensure(&name).await.unwrap_err();
     assert!(corrupt.take_requested_offsets().is_empty(), "not asked again");
-    let well = node(&ca, "well", ServeMode::Correct);
-    well.load(&name, &large()).await;
-    asking.discover(&well);
-    asking.ensure(&name).await.unwrap();
-    assert!(asking.images.exchange().held().borrow().len() == 1);
+    let healthy = node(&ca, "well", ServeMode::Correct);
+    healthy.load(&name, &large()).await;
+    client.discover(&healthy);
+    client.ensure(&name).await.unwrap();
+    assert!(client.images.exchange().held().borrow().len() == 1);
 }
 
 #[tokio::test]
@@ -331,11 +331,11 @@ async fn many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy
     }
     let ca = ClusterCa::generate("c").unwrap();
     let holder = node(&ca, "holder", ServeMode::BusyOnce);
-    let asking = node(&ca, "asking", ServeMode::Correct);
+    let client = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, &large()).await;
-    asking.discover(&holder);
-    let many = (0..20).map(|_| asking.ensure(&name));
+    client.discover(&holder);
+    let many = (0..20).map(|_| client.ensure(&name));
     for image in futures_util::future::join_all(many).await {
         assert_eq!(image.unwrap().layers.len(), 1);
     }
@@ -346,16 +346,16 @@ async fn many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy
 #[tokio::test]
 async fn a_missing_image_reports_every_source_that_was_tried() {
     let ca = ClusterCa::generate("c").unwrap();
-    let [one, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Correct));
+    let [client, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
-    let alone = one.ensure(&name).await.unwrap_err().reason();
-    assert!(alone.contains("cannot be reached") && !alone.contains("node"), "{alone}");
-    one.discover(&other);
-    let error = one.ensure(&name).await.unwrap_err().reason();
+    let no_peers_error = client.ensure(&name).await.unwrap_err().reason();
+    assert!(no_peers_error.contains("cannot be reached") && !no_peers_error.contains("node"), "{no_peers_error}");
+    client.discover(&other);
+    let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "{error}");
     assert!(error.contains("; no other node can provide the image"), "{error}");
     other.endpoint.close().await;
-    let error = one.ensure(&name).await.unwrap_err().reason();
+    let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("can provide the image (1 did not respond)"), "{error}");
 }
 
@@ -365,46 +365,46 @@ async fn a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver() {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
-    let [holder, asking] = ["holder", "asking"].map(|n| node(&ca, n, ServeMode::Correct));
+    let [holder, client] = ["holder", "asking"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, "x").await;
-    asking.discover(&holder);
+    client.discover(&holder);
     let lines = Mutex::new(Vec::new());
     let progress = |line: String| lines.lock().unwrap().push(line);
-    within(asking.images.ensure(&name, &[], true, None, &progress)).await.unwrap();
+    within(client.images.ensure(&name, &[], true, None, &progress)).await.unwrap();
     let lines = lines.into_inner().unwrap();
-    let told = |line: &String| {
+    let is_expected = |line: &String| {
         line.starts_with("warning: ") && line.ends_with("; using the image from another node")
     };
-    assert!(lines.iter().any(told), "{lines:?}");
+    assert!(lines.iter().any(is_expected), "{lines:?}");
 }
 
 #[tokio::test]
 async fn requests_are_bounded_and_unknown_requests_are_rejected() {
     let ca = ClusterCa::generate("c").unwrap();
-    let [one, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Agent));
-    one.discover(&other);
-    let ask = |request: PeerRequest| {
-        let (links, to) = (Arc::clone(&one.links), other.id.clone());
+    let [client, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Agent));
+    client.discover(&other);
+    let call = |request: PeerRequest| {
+        let (links, to) = (Arc::clone(&client.links), other.id.clone());
         async move { links.call::<_, PeerReply>(&to, Alpn::Peer, &request).await.unwrap() }
     };
     let digest = format!("sha256:{}", "0".repeat(64));
     assert_eq!(
-        within(ask(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await,
+        within(call(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await,
         PeerReply::NotHeld
     );
     let odd = PeerRequest::Blob { digest: "../../etc/shadow".into(), offset: 0 };
-    assert!(matches!(within(ask(odd)).await, PeerReply::Failed(_)));
-    let unknown = one.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &"Sing");
+    assert!(matches!(within(call(odd)).await, PeerReply::Failed(_)));
+    let unknown = client.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &"Sing");
     assert_eq!(within(unknown).await.unwrap(), PeerReply::NotUnderstood);
     let long = PeerRequest::Image { reference: "x".repeat(PEER_REQUEST_BYTES_MAX) };
-    let refused = one.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &long);
-    assert!(within(refused).await.is_err());
+    let oversized = client.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &long);
+    assert!(within(oversized).await.is_err());
 
     // With all permits taken, the next request gets a "busy" response instead of waiting forever.
-    let taken = other.peers.blobs.acquire_many(BLOBS_MAX as u32).await.unwrap();
-    let busy = within(ask(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await;
+    let permits = other.peers.blobs.acquire_many(BLOBS_MAX as u32).await.unwrap();
+    let busy = within(call(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await;
     assert_eq!(busy, PeerReply::Busy);
-    drop(taken);
-    assert_eq!(within(ask(PeerRequest::Blob { digest, offset: 0 })).await, PeerReply::NotHeld);
+    drop(permits);
+    assert_eq!(within(call(PeerRequest::Blob { digest, offset: 0 })).await, PeerReply::NotHeld);
 }

@@ -50,9 +50,9 @@ pub(super) fn recovery<C>(
     match found {
         Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
         Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
-        Some(RecoveredTask::Exited(ending)) => {
+        Some(RecoveredTask::Exited(exit)) => {
             let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
-            Recovery::Report(terminal_status(&ending, &assignment.spec, reason))
+            Recovery::Report(terminal_status(&exit, &assignment.spec, reason))
         }
         // A dead executor leaves its run directory behind, so the whole of /run was cleared.
         None if facts.is_some_and(|facts| {
@@ -196,8 +196,8 @@ mod tests {
         ];
         let task = assignment("a", true);
         for (name, facts, found, expected) in cases {
-            let told = recovery(Some(&task), facts.as_ref(), found, "now");
-            assert_eq!(told, expected, "{name}");
+            let actual = recovery(Some(&task), facts.as_ref(), found, "now");
+            assert_eq!(actual, expected, "{name}");
         }
     }
 

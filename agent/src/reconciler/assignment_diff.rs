@@ -22,7 +22,7 @@ pub enum AssignmentDiff {
 /// A set of the same generation is accepted, because every session starts with a complete set.
 pub fn diff_assignments(
     generation: u64,
-    held: &BTreeMap<TaskId, Arc<Assignment>>,
+    current: &BTreeMap<TaskId, Arc<Assignment>>,
     set: AssignmentSet,
 ) -> AssignmentDiff {
     if set.generation < generation {
@@ -30,16 +30,16 @@ pub fn diff_assignments(
     }
     let remove: Vec<TaskId> = match set.base {
         Some(base) if base != generation => return AssignmentDiff::Gap,
-        Some(_) => set.remove.into_iter().filter(|id| held.contains_key(id)).collect(),
+        Some(_) => set.remove.into_iter().filter(|id| current.contains_key(id)).collect(),
         None => {
-            let named: BTreeSet<&TaskId> = set.put.iter().map(|a| &a.task_id).collect();
-            held.keys().filter(|id| !named.contains(id)).cloned().collect()
+            let listed: BTreeSet<&TaskId> = set.put.iter().map(|a| &a.task_id).collect();
+            current.keys().filter(|id| !listed.contains(id)).cloned().collect()
         }
     };
     let put = set
         .put
         .into_iter()
-        .filter(|new| held.get(&new.task_id).is_none_or(|old| **old != *new))
+        .filter(|new| current.get(&new.task_id).is_none_or(|old| **old != *new))
         .map(Arc::new)
         .collect();
     AssignmentDiff::Change { put, remove }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn sets_follow_by_generation() {
-        let held: BTreeMap<_, _> = ["a", "b"]
+        let current: BTreeMap<_, _> = ["a", "b"]
             .map(|id| (TaskId::new(id), Arc::new(assignment(id, true))))
             .into_iter()
             .collect();
@@ -85,7 +85,7 @@ mod tests {
             ),
         ];
         for (name, set, expected) in cases {
-            assert_eq!(diff_assignments(5, &held, set), expected, "{name}");
+            assert_eq!(diff_assignments(5, &current, set), expected, "{name}");
         }
     }
 

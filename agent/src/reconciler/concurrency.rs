@@ -65,14 +65,14 @@ impl ConcurrencyLimits {
     pub(super) async fn acquire_start(&self, task: &TaskId) -> StartPermit<'_> {
         if !task.as_str().starts_with(InstanceId::JOB_PREFIX) {
             let app = AppStart::begin(&self.apps);
-            let place = self.starts.acquire().await.ok();
-            return StartPermit { _among_runs: None, _place: place, _app: Some(app) };
+            let permit = self.starts.acquire().await.ok();
+            return StartPermit { _among_runs: None, _place: permit, _app: Some(app) };
         }
         let among_runs = self.runs.acquire().await.ok();
         let _fails_only_without_a_sender =
             self.apps.subscribe().wait_for(|apps| *apps == 0).await.is_ok();
-        let place = self.starts.acquire().await.ok();
-        StartPermit { _among_runs: among_runs, _place: place, _app: None }
+        let permit = self.starts.acquire().await.ok();
+        StartPermit { _among_runs: among_runs, _place: permit, _app: None }
     }
 }
 
@@ -83,23 +83,23 @@ mod tests {
 
     #[tokio::test]
     async fn runs_wait_while_an_app_starts_and_apps_for_no_run() {
-        let gates = ConcurrencyLimits::new();
+        let limits = ConcurrencyLimits::new();
         let (app, run) = (TaskId::new("web.1"), TaskId::new("@jobs_a.1"));
-        let starts = gates.acquire_start(&app).await;
-        let mut waits = Box::pin(gates.acquire_start(&run));
+        let starts = limits.acquire_start(&app).await;
+        let mut waits = Box::pin(limits.acquire_start(&run));
         assert!((&mut waits).now_or_never().is_none());
         drop(starts);
         let mut runs = vec![waits.await];
-        while let Some(another) = gates.acquire_start(&run).now_or_never() {
+        while let Some(another) = limits.acquire_start(&run).now_or_never() {
             runs.push(another);
         }
         assert!(runs.len() <= RUNS_STARTED_MAX);
-        assert!(gates.acquire_start(&app).now_or_never().is_some());
+        assert!(limits.acquire_start(&app).now_or_never().is_some());
         // A cancelled waiter does not block others.
         let all: Vec<StartPermit<'_>> =
-            std::iter::from_fn(|| gates.acquire_start(&app).now_or_never()).collect();
+            std::iter::from_fn(|| limits.acquire_start(&app).now_or_never()).collect();
         assert_eq!(all.len(), STARTS_MAX - runs.len());
         drop((all, runs));
-        assert!(gates.acquire_start(&run).now_or_never().is_some());
+        assert!(limits.acquire_start(&run).now_or_never().is_some());
     }
 }

@@ -64,12 +64,12 @@ pub trait Driver: CommandRunner {
     type Image: Send;
     type Container: Container;
 
-    /// Encrypts the secrets in a new assignment set before it is persisted. Tasks in `held` keep
+    /// Encrypts the secrets in a new assignment set before it is persisted. Tasks in `current` keep
     /// their existing values.
     fn seal(
         &self,
         set: &mut AssignmentSet,
-        held: &BTreeMap<TaskId, Arc<Assignment>>,
+        current: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError>;
 
     /// Fetches the image and files that the task needs. Cancel-safe.

@@ -62,27 +62,27 @@ impl<P: Driver> Reconciler<P> {
     /// Recovers from a previous agent process: adopts running tasks, and reports and cleans up
     /// exited tasks.
     pub async fn recover(
-        performer: Arc<P>,
+        driver: Arc<P>,
         ledger: Ledger,
         contents: Contents,
         boot_id: String,
     ) -> (Self, ReconcilerHandle) {
-        let book = TaskTable::new(&contents, boot_id);
+        let task_table = TaskTable::new(&contents, boot_id);
         let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let (held, held_watch) = watch::channel(book.allocated());
-        let (given_up, removed) = ReleasedVolumes::new();
+        let (allocated, held_watch) = watch::channel(task_table.allocated());
+        let (released_volumes, removed) = ReleasedVolumes::new();
         let mut reconciler = Self {
-            driver: performer,
+            driver: driver,
             ledger,
-            task_table: book,
+            task_table: task_table,
             task_states: Arc::default(),
             outbox: Arc::new(Outbox::new(contents.statuses)),
-            allocated: held,
+            allocated: allocated,
             limits: Arc::new(ConcurrencyLimits::new()),
             controls: BTreeMap::new(),
             runners: JoinSet::new(),
             sweeping: None,
-            released_volumes: given_up,
+            released_volumes: released_volumes,
             events,
             sender: sender.clone(),
             shutting_down: false,
@@ -107,23 +107,23 @@ impl<P: Driver> Reconciler<P> {
         self.shutting_down = true;
     }
 
-    /// Reconciles until `leave` is cancelled. Containers keep running without the agent.
-    pub async fn run(mut self, leave: CancellationToken) {
+    /// Reconciles until `shutdown` is cancelled. Containers keep running without the agent.
+    pub async fn run(mut self, shutdown: CancellationToken) {
         self.converge();
         loop {
             let pause = self.next_disconnected_check();
-            let alone = async {
+            let disconnected_check = async {
                 match pause {
                     Some(pause) => tokio::time::sleep(pause).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
-                () = leave.cancelled() => break,
-                () = alone => self.reconcile_disconnected(),
+                () = shutdown.cancelled() => break,
+                () = disconnected_check => self.reconcile_disconnected(),
                 Some(event) = self.events.recv() => self.handle(event).await,
-                Some(ended) = self.runners.join_next() => {
-                    if let Err(error) = ended {
+                Some(result) = self.runners.join_next() => {
+                    if let Err(error) = result {
                         tracing::error!(%error, "task runner exited unexpectedly");
                     }
                 }
@@ -140,17 +140,17 @@ impl<P: Driver> Reconciler<P> {
             }
             Event::Acknowledged(keys) => {
                 self.outbox.remove(&keys);
-                let gone = self.task_table.acknowledge(keys);
-                self.persist(gone.into_iter().map(Change::RemoveStatus).collect());
+                let acknowledged = self.task_table.acknowledge(keys);
+                self.persist(acknowledged.into_iter().map(Change::RemoveStatus).collect());
             }
-            Event::LeaderConnected(led) => self.set_connected(led),
+            Event::LeaderConnected(connected) => self.set_connected(connected),
             Event::Lease(until_ms) => self.renew(until_ms),
-            Event::Task(id, news) => self.handle_task_event(&id, news),
+            Event::Task(id, task_event) => self.handle_task_event(&id, task_event),
             // The caller may have stopped waiting.
             Event::ListTasks(reply) => drop(reply.send(self.local_tasks())),
             Event::VolumesReleased(ids) => self.release_volumes(ids),
-            Event::VolumesRemoved(gone) => self.volumes_removed(gone),
-            Event::Devices(here) => self.stop_tasks_with_missing_devices(&here),
+            Event::VolumesRemoved(acknowledged) => self.volumes_removed(acknowledged),
+            Event::Devices(present) => self.stop_tasks_with_missing_devices(&present),
             Event::StopAll { done } => {
                 self.shutting_down = true;
                 self.all_ended.push(done);
@@ -207,13 +207,13 @@ impl<P: Driver> Reconciler<P> {
         Ok(ApplyOutcome::Applied)
     }
 
-    fn handle_task_event(&mut self, id: &TaskId, news: TaskEvent) {
-        let plain = StatusUpdate::default();
-        match news {
+    fn handle_task_event(&mut self, id: &TaskId, event: TaskEvent) {
+        let defaults = StatusUpdate::default();
+        match event {
             TaskEvent::Progress(message) => {
-                self.report(id, TaskState::Staging, StatusUpdate { message, ..plain }, || {});
+                self.report(id, TaskState::Staging, StatusUpdate { message, ..defaults }, || {});
             }
-            TaskEvent::Starting => self.report(id, TaskState::Starting, plain, || {}),
+            TaskEvent::Starting => self.report(id, TaskState::Starting, defaults, || {}),
             TaskEvent::Running { ip, version } => {
                 let size = Some(SizeReport { version, refused: None });
                 self.report(id, TaskState::Running, running_update(ip, size), || {});
@@ -222,19 +222,19 @@ impl<P: Driver> Reconciler<P> {
                 }
             }
             TaskEvent::Resized(size) => {
-                let news = StatusUpdate { size: Some(size), ..plain };
-                self.report(id, TaskState::Running, news, || {});
+                let event = StatusUpdate { size: Some(size), ..defaults };
+                self.report(id, TaskState::Running, event, || {});
             }
             TaskEvent::Probed { healthy, probes } => {
-                let news = StatusUpdate { healthy, probes: Some(probes), ..plain };
-                self.report(id, TaskState::Running, news, || {});
+                let event = StatusUpdate { healthy, probes: Some(probes), ..defaults };
+                self.report(id, TaskState::Running, event, || {});
             }
             TaskEvent::Containers { containers, healthy, probes } => {
-                let ended = containers.iter().filter(|c| c.state.is_terminal());
-                self.task_states.end_containers(id, ended.map(|container| container.name.as_str()));
+                let exited = containers.iter().filter(|c| c.state.is_terminal());
+                self.task_states.end_containers(id, exited.map(|container| container.name.as_str()));
                 if self.task_table.pod_status_changed(id, &containers, healthy) {
-                    let news = StatusUpdate { containers, healthy, probes: Some(probes), ..plain };
-                    self.report(id, TaskState::Running, news, || {});
+                    let event = StatusUpdate { containers, healthy, probes: Some(probes), ..defaults };
+                    self.report(id, TaskState::Running, event, || {});
                 }
             }
             TaskEvent::Unhealthy { container } => self.stop_unhealthy(id, container),
@@ -271,9 +271,9 @@ impl<P: Driver> Reconciler<P> {
         let TerminalStatus { state, reason, message, exit_code, containers, last_output } =
             terminal;
         let (reason, rest) = (Some(reason), StatusUpdate::default());
-        let news = StatusUpdate { reason, message, exit_code, containers, last_output, ..rest };
+        let update = StatusUpdate { reason, message, exit_code, containers, last_output, ..rest };
         // The receiver is dropped only when the agent exits.
-        self.report(id, state, news, move || {
+        self.report(id, state, update, move || {
             let _ = durable.send(());
         });
         self.update_backoff(id);
@@ -287,10 +287,10 @@ impl<P: Driver> Reconciler<P> {
         &mut self,
         id: &TaskId,
         state: TaskState,
-        news: StatusUpdate,
+        update: StatusUpdate,
         durable: impl FnOnce() + Send + 'static,
     ) {
-        let Some(report) = self.task_table.report(id, state, news) else { return };
+        let Some(report) = self.task_table.report(id, state, update) else { return };
         self.write(report, durable);
     }
 
@@ -305,11 +305,11 @@ impl<P: Driver> Reconciler<P> {
             "task status changed"
         );
         let outbox = Arc::clone(&self.outbox);
-        let kept = self.ledger.write_with_retry(report.changes, move || {
+        let result = self.ledger.write_with_retry(report.changes, move || {
             outbox.put(&report.superseded, report.status);
             durable();
         });
-        if let Err(error) = kept {
+        if let Err(error) = result {
             tracing::error!(task_id = %id, error = &error as &dyn std::error::Error, "failed to persist status report");
         }
     }
@@ -327,16 +327,16 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn converge(&mut self) {
-        let wanted = self
+        let desired = self
             .task_table
             .assignments
             .iter()
             .map(|(id, a)| {
-                let wanted = DesiredTask { run: a.run, kill_grace_ms: a.spec.kill_grace_ms };
-                (id.clone(), wanted)
+                let desired = DesiredTask { run: a.run, kill_grace_ms: a.spec.kill_grace_ms };
+                (id.clone(), desired)
             })
             .collect();
-        for action in converge(&wanted, &self.task_states.snapshot()) {
+        for action in converge(&desired, &self.task_states.snapshot()) {
             self.perform(action);
         }
     }
@@ -369,55 +369,55 @@ impl<P: Driver> Reconciler<P> {
         &mut self,
         assignment: Arc<Assignment>,
         origin: Origin<P::Container>,
-        seen: ObservedState,
+        observed: ObservedState,
     ) {
         let id = assignment.task_id.clone();
-        let ran = self.task_table.records.get(&id).is_some_and(|facts| facts.ran);
+        let ran = self.task_table.records.get(&id).is_some_and(|record| record.ran);
         let fresh = matches!(origin, Origin::Fresh);
         let assignment =
             if ran && fresh { disconnected::without_downloads(assignment) } else { assignment };
-        let (orders, heard) = watch::channel(None);
+        let (stop_sender, stop_receiver) = watch::channel(None);
         let (assign, assigned) = watch::channel(Arc::clone(&assignment));
-        let life = TaskRunner {
+        let runner = TaskRunner {
             driver: Arc::clone(&self.driver),
             assignment,
-            orders: heard,
+            orders: stop_receiver,
             assigned,
             events: self.sender.clone(),
             gates: Arc::clone(&self.limits),
             lease: self.connectivity.lease.subscribe(),
         };
-        self.controls.insert(id.clone(), TaskControls { orders, assigned: assign });
-        self.task_states.set(&id, seen);
-        self.task_states.set_containers(&life.assignment);
-        self.runners.spawn(life.run_to_completion(origin));
+        self.controls.insert(id.clone(), TaskControls { orders: stop_sender, assigned: assign });
+        self.task_states.set(&id, observed);
+        self.task_states.set_containers(&runner.assignment);
+        self.runners.spawn(runner.run_to_completion(origin));
     }
 
     /// Sends a persisted assignment to its task's runner, if the app version has changed.
     fn resize(&self, assignment: &Arc<Assignment>) {
         let Some(controls) = self.controls.get(&assignment.task_id) else { return };
-        controls.assigned.send_if_modified(|held| {
-            let changed = held.app_version != assignment.app_version;
+        controls.assigned.send_if_modified(|current| {
+            let changed = current.app_version != assignment.app_version;
             if changed {
-                *held = Arc::clone(assignment);
+                *current = Arc::clone(assignment);
             }
             changed
         });
     }
 
-    fn stop(&mut self, id: &TaskId, order: StopRequest) {
+    fn stop(&mut self, id: &TaskId, request: StopRequest) {
         let Some(controls) = self.controls.get(id) else { return };
-        controls.orders.send_replace(Some(order.clone()));
+        controls.orders.send_replace(Some(request.clone()));
         self.task_states.set(id, ObservedState::Stopping);
-        if let Some(reason) = order.reason {
+        if let Some(reason) = request.reason {
             let changes = self.task_table.record_stop_reason(id, &reason);
             self.persist(changes);
         }
     }
 
     fn stop_everything(&mut self) {
-        for (id, seen) in self.task_states.snapshot() {
-            if matches!(seen, ObservedState::Starting | ObservedState::Running) {
+        for (id, observed) in self.task_states.snapshot() {
+            if matches!(observed, ObservedState::Starting | ObservedState::Running) {
                 let assignment = self.task_table.assignments.get(&id);
                 let grace_ms = assignment.map_or(0, |a| a.spec.kill_grace_ms);
                 self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::NodeShutdown) });
@@ -427,7 +427,7 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn notify_if_all_stopped(&mut self) {
-        let over = self.task_states.snapshot().values().all(|seen| *seen == ObservedState::Exited);
+        let over = self.task_states.snapshot().values().all(|observed| *observed == ObservedState::Exited);
         if self.shutting_down && over && self.terminating.is_empty() {
             for done in self.all_ended.drain(..) {
                 // The caller may have stopped waiting.
@@ -447,10 +447,10 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn publish_held(&self) {
-        let held = self.task_table.allocated();
+        let allocated = self.task_table.allocated();
         self.allocated.send_if_modified(|old| {
-            let modified = *old != held;
-            *old = held;
+            let modified = *old != allocated;
+            *old = allocated;
             modified
         });
     }
@@ -462,7 +462,7 @@ impl<P: Driver> Reconciler<P> {
         }
         let mut keep = self.task_table.assigned_ids();
         keep.extend(self.task_states.active_ids());
-        let performer = Arc::clone(&self.driver);
-        self.sweeping = Some(self.runners.spawn(async move { performer.sweep(keep).await }));
+        let driver = Arc::clone(&self.driver);
+        self.sweeping = Some(self.runners.spawn(async move { driver.sweep(keep).await }));
     }
 }

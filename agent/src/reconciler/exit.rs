@@ -21,19 +21,19 @@ pub struct PodExits {
 }
 
 impl PodExits {
-    pub(super) fn record(&mut self, at: usize, ending: ContainerExit) {
-        if self.first_failure.is_none() && !is_success(&ending) {
+    pub(super) fn record(&mut self, at: usize, exit: ContainerExit) {
+        if self.first_failure.is_none() && !is_success(&exit) {
             self.first_failure = Some(at);
         }
-        self.exits[at] = Some(ending);
+        self.exits[at] = Some(exit);
     }
 }
 
 /// Returns whether a container exited successfully.
-pub(super) fn is_success(ending: &ContainerExit) -> bool {
-    match ending {
+pub(super) fn is_success(container_exit: &ContainerExit) -> bool {
+    match container_exit {
         ContainerExit::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
-        ContainerExit::Pod(ends) => ends.first_failure.is_none(),
+        ContainerExit::Pod(exits) => exits.first_failure.is_none(),
         ContainerExit::ExecutorDied => false,
     }
 }

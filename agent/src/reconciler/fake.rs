@@ -79,9 +79,9 @@ impl FakeHost {
         }
     }
 
-    pub(crate) fn exit(&self, id: &str, ending: ContainerExit) {
+    pub(crate) fn exit(&self, id: &str, exit: ContainerExit) {
         self.with(|state| {
-            state.containers.entry(TaskId::new(id)).or_default().ending = Some(ending);
+            state.containers.entry(TaskId::new(id)).or_default().ending = Some(exit);
         });
     }
 }
@@ -104,7 +104,7 @@ impl Container for FakeContainer {
         let bytes = spec.mem_limit_bytes.unwrap_or_default();
         self.machine.note(&format!("resize({bytes})"), &self.id);
         match self.machine.with(|state| state.refuse_resize.clone()) {
-            Some(refusal) => Err(refusal),
+            Some(failure) => Err(failure),
             None => Ok(()),
         }
     }
@@ -144,7 +144,7 @@ impl FakeDriver {
             state.containers.insert(id.clone(), FakeContainerState::default());
         });
         match self.0.with(|state| state.refuse.clone()) {
-            Some(refusal) => Err(refusal),
+            Some(failure) => Err(failure),
             None => Ok(FakeContainer { machine: Arc::clone(&self.0), id }),
         }
     }
@@ -225,12 +225,12 @@ impl Driver for FakeDriver {
     async fn sweep(&self, _: BTreeSet<TaskId>) {}
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
-        let (stuck, gone): (BTreeSet<_>, BTreeSet<_>) =
+        let (stuck, removed): (BTreeSet<_>, BTreeSet<_>) =
             ids.into_iter().partition(|id| id.as_str().starts_with("stuck"));
-        for id in stuck.iter().chain(&gone) {
+        for id in stuck.iter().chain(&removed) {
             self.0.note("remove", &TaskId::new(id.as_str()));
         }
-        gone
+        removed
     }
 }
 
@@ -249,8 +249,8 @@ pub(crate) struct Agent {
 
 impl Agent {
     /// Starts an agent that is connected to a leader.
-    pub(crate) async fn start(directory: &Path, machine: &Arc<FakeHost>, boot_id: &str) -> Agent {
-        let agent = Self::start_disconnected(directory, machine, boot_id).await;
+    pub(crate) async fn start(directory: &Path, host: &Arc<FakeHost>, boot_id: &str) -> Agent {
+        let agent = Self::start_disconnected(directory, host, boot_id).await;
         agent.handle.set_connected(true).await;
         agent
     }
@@ -258,17 +258,17 @@ impl Agent {
     /// Starts an agent that has not reached a master yet.
     pub(crate) async fn start_disconnected(
         directory: &Path,
-        machine: &Arc<FakeHost>,
+        host: &Arc<FakeHost>,
         boot_id: &str,
     ) -> Agent {
         let (ledger, contents) = Ledger::open(directory, &directory.join("run")).unwrap();
-        let fake = Arc::new(FakeDriver(Arc::clone(machine)));
+        let fake = Arc::new(FakeDriver(Arc::clone(host)));
         let generation = contents.generation;
         let (reconciler, handle) =
             Reconciler::recover(fake, ledger, contents, boot_id.into()).await;
-        let leave = CancellationToken::new();
-        let running = tokio::spawn(reconciler.run(leave.clone()));
-        Agent { handle, machine: Arc::clone(machine), leave, running, generation }
+        let shutdown = CancellationToken::new();
+        let running = tokio::spawn(reconciler.run(shutdown.clone()));
+        Agent { handle, machine: Arc::clone(host), leave: shutdown, running, generation }
     }
 
     /// Simulates the agent process exiting while its containers keep running.

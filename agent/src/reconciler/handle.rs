@@ -46,7 +46,7 @@ impl TaskStates {
 
     /// Returns the number of non-terminal tasks.
     pub fn active_count(&self) -> usize {
-        self.snapshot().values().filter(|seen| **seen != ObservedState::Exited).count()
+        self.snapshot().values().filter(|observed| **observed != ObservedState::Exited).count()
     }
 
     /// Returns the state of every task, excluding individual pod containers.
@@ -56,15 +56,15 @@ impl TaskStates {
 
     /// Returns all tasks that may still write to their sandbox, including pod containers.
     pub(super) fn active_ids(&self) -> Vec<TaskId> {
-        let sight = self.read();
-        let all = sight.tasks.keys().chain(sight.containers.keys());
-        all.filter(|id| sight.state_of(id).is_some_and(|seen| seen != ObservedState::Exited))
+        let states = self.read();
+        let all = states.tasks.keys().chain(states.containers.keys());
+        all.filter(|id| states.state_of(id).is_some_and(|observed| observed != ObservedState::Exited))
             .cloned()
             .collect()
     }
 
-    pub(crate) fn set(&self, id: &TaskId, seen: ObservedState) {
-        self.write().tasks.insert(id.clone(), seen);
+    pub(crate) fn set(&self, id: &TaskId, observed: ObservedState) {
+        self.write().tasks.insert(id.clone(), observed);
     }
 
     /// Registers the containers of a pod; an app has none.
@@ -81,9 +81,9 @@ impl TaskStates {
 
     /// Records that these containers of a pod have exited.
     pub(super) fn end_containers<'a>(&self, pod: &TaskId, names: impl Iterator<Item = &'a str>) {
-        let mut sight = self.write();
+        let mut states = self.write();
         for name in names {
-            let mut of_pod = sight.containers.values_mut().filter(|c| c.pod == *pod);
+            let mut of_pod = states.containers.values_mut().filter(|c| c.pod == *pod);
             if let Some(container) = of_pod.find(|container| container.name == name) {
                 container.ended = true;
             }
@@ -91,9 +91,9 @@ impl TaskStates {
     }
 
     pub(super) fn remove(&self, id: &TaskId) {
-        let mut sight = self.write();
-        if sight.tasks.remove(id).is_some() && !sight.containers.is_empty() {
-            sight.containers.retain(|_, container| container.pod != *id);
+        let mut states = self.write();
+        if states.tasks.remove(id).is_some() && !states.containers.is_empty() {
+            states.containers.retain(|_, container| container.pod != *id);
         }
     }
 
@@ -139,9 +139,9 @@ impl ReconcilerHandle {
     }
 
     /// Reports that a session with a leader began or ended.
-    pub async fn set_connected(&self, led: bool) {
+    pub async fn set_connected(&self, connected: bool) {
         // The connection state is irrelevant once the reconciler has stopped.
-        let _ = self.events.send(Event::LeaderConnected(led)).await;
+        let _ = self.events.send(Event::LeaderConnected(connected)).await;
     }
 
     /// Extends the lease to `until_ms` (CLOCK_BOOTTIME).
@@ -168,9 +168,9 @@ impl ReconcilerHandle {
     /// # Errors
     /// The reconciler has stopped.
     pub async fn tasks(&self) -> Result<Vec<LocalTask>, ReconcileError> {
-        let (reply, told) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.events.send(Event::ListTasks(reply)).await.map_err(|_| ReconcileError::Stopped)?;
-        told.await.map_err(|_| ReconcileError::Stopped)
+        response.await.map_err(|_| ReconcileError::Stopped)
     }
 
     /// Stops every task with its grace period and starts no new ones. Resolves when all exits are

@@ -77,13 +77,13 @@ struct Member<C> {
 impl<C: Container> Pod<C> {
     /// Groups the containers of `pod`. `parts` must be in definition order.
     pub fn new(pod: &Assignment, parts: Vec<PodPart<C>>) -> Self {
-        let mut ends = PodExits { exits: vec![None; parts.len()], first_failure: None };
+        let mut exits = PodExits { exits: vec![None; parts.len()], first_failure: None };
         let mut members = Vec::with_capacity(parts.len());
         for (at, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
             let container = match part {
                 PodPart::Live(container) => Some(container),
-                PodPart::Ended(ending) => {
-                    ends.record(at, ending);
+                PodPart::Ended(exit) => {
+                    exits.record(at, exit);
                     None
                 }
             };
@@ -91,16 +91,16 @@ impl<C: Container> Pod<C> {
             members.push(Member { name: task.name.clone(), kill_grace_ms, container });
         }
         let ip = members.iter().find_map(|member| member.container.as_ref()?.ip());
-        Self { members, ip, ends: watch::Sender::new(ends), stopping: AtomicBool::new(false) }
+        Self { members, ip, ends: watch::Sender::new(exits), stopping: AtomicBool::new(false) }
     }
 
     /// Stops all running containers, each within the shorter of `grace_ms` and its own grace
     /// period.
     async fn stop_all(&self, grace_ms: u64) {
         self.stopping.store(true, Ordering::Relaxed);
-        let ended: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
-        let living = self.members.iter().zip(ended).filter(|(_, ended)| !ended);
-        let stops = living.filter_map(|(member, _)| {
+        let exited: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
+        let running = self.members.iter().zip(exited).filter(|(_, exited)| !exited);
+        let stops = running.filter_map(|(member, _)| {
             let container = member.container.as_ref()?;
             Some(container.stop(grace_ms.min(member.kill_grace_ms)))
         });
@@ -108,13 +108,13 @@ impl<C: Container> Pod<C> {
     }
 
     async fn renew(&self, until_ms: u64) {
-        let living = self.members.iter().filter_map(|member| member.container.as_ref());
-        join_all(living.map(|container| container.renew(until_ms))).await;
+        let containers = self.members.iter().filter_map(|member| member.container.as_ref());
+        join_all(containers.map(|container| container.renew(until_ms))).await;
     }
 
     async fn start(&self) -> Result<(), TerminalStatus> {
-        let culprit = self.ends.borrow().first_failure;
-        if let Some(at) = culprit {
+        let first_failure = self.ends.borrow().first_failure;
+        if let Some(at) = first_failure {
             let name = &self.members[at].name;
             return Err(TerminalStatus::failed(format!(
                 "container {name} exited before all containers had started"
@@ -122,18 +122,18 @@ impl<C: Container> Pod<C> {
         }
         for member in &self.members {
             let Some(container) = &member.container else { continue };
-            container.start().await.map_err(|refusal| refusal.of_container(&member.name))?;
+            container.start().await.map_err(|failure| failure.of_container(&member.name))?;
         }
         Ok(())
     }
 
     /// Applies to each running container the limits from its own spec.
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        let ended: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
-        for ((member, task), ended) in self.members.iter().zip(&spec.pod).zip(ended) {
-            if let (Some(container), false) = (&member.container, ended) {
+        let exited: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
+        for ((member, task), exited) in self.members.iter().zip(&spec.pod).zip(exited) {
+            if let (Some(container), false) = (&member.container, exited) {
                 let resized = container.resize(&task.spec).await;
-                resized.map_err(|refusal| refusal.of_container(&member.name))?;
+                resized.map_err(|failure| failure.of_container(&member.name))?;
             }
         }
         Ok(())
@@ -151,11 +151,11 @@ impl<C: Container> Pod<C> {
             if bad && !self.stopping.load(Ordering::Relaxed) {
                 self.stop_all(u64::MAX).await;
             }
-            let Some((at, ending)) = waits.next().await else { break };
-            self.ends.send_if_modified(|ends| {
-                let new = ends.exits[at].is_none();
+            let Some((at, exit)) = waits.next().await else { break };
+            self.ends.send_if_modified(|exits| {
+                let new = exits.exits[at].is_none();
                 if new {
-                    ends.record(at, ending);
+                    exits.record(at, exit);
                 }
                 new
             });

@@ -76,11 +76,11 @@ impl<P: Driver> TaskRunner<P> {
         // Release ports and addresses first, because the cluster may reassign them as soon as it
         // learns of the exit.
         self.driver.release(id).await;
-        let (durable, told) = oneshot::channel();
+        let (durable, persisted) = oneshot::channel();
         self.send_event(TaskEvent::Exited { terminal, durable }).await;
         // Remove the exit record only once the ledger holds the terminal status. An error means
         // that the agent is exiting, and the next process will find the record.
-        if told.await.is_ok() {
+        if persisted.await.is_ok() {
             for id in task_ids(&self.assignment) {
                 self.driver.clean(id).await;
             }
@@ -101,8 +101,8 @@ impl<P: Driver> TaskRunner<P> {
                     container.wait().await;
                     return self.never_ran();
                 }
-                let turn = self.gates.acquire_start(self.id()).await;
-                self.start(container, turn).await
+                let permit = self.gates.acquire_start(self.id()).await;
+                self.start(container, permit).await
             }
             Origin::Fresh => match self.fetch().await {
                 Err(terminal) => terminal,
@@ -112,11 +112,11 @@ impl<P: Driver> TaskRunner<P> {
     }
 
     async fn fetch(&self) -> Result<P::Image, TerminalStatus> {
-        let told: Mutex<Option<Instant>> = Mutex::new(None);
+        let last_report: Mutex<Option<Instant>> = Mutex::new(None);
         let progress = |text: String| {
-            let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-            if told.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-                *told = Some(Instant::now());
+            let mut last_report = last_report.lock().unwrap_or_else(PoisonError::into_inner);
+            if last_report.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                *last_report = Some(Instant::now());
                 let task_id = self.id().clone();
                 // Drop the report if the reconciler's queue is full; the next report supersedes it
                 // anyway.
@@ -152,7 +152,7 @@ impl<P: Driver> TaskRunner<P> {
             biased;
             () = self.stop_requested() => false,
             // Fails only if the reconciler, which owns the sender, has exited.
-            held = lease.wait_for(holds) => held.is_ok(),
+            result = lease.wait_for(holds) => result.is_ok(),
         }
     }
 
@@ -169,15 +169,15 @@ impl<P: Driver> TaskRunner<P> {
         if !self.may_begin().await {
             return self.never_ran();
         }
-        let turn = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = self.stop_requested() => return self.never_ran(),
-            turn = self.gates.acquire_start(self.id()) => turn,
+            permit = self.gates.acquire_start(self.id()) => permit,
         };
         self.send_event(TaskEvent::Starting).await;
         let container = match self.driver.create(&self.assignment, image).await {
             Ok(container) => container,
-            Err(refusal) if self.stop_request().is_none() => return refusal,
+            Err(failure) if self.stop_request().is_none() => return failure,
             Err(_) => return self.never_ran(),
         };
         if self.stop_request().is_some() {
@@ -185,34 +185,34 @@ impl<P: Driver> TaskRunner<P> {
             container.wait().await;
             return self.never_ran();
         }
-        if let Err(refusal) = self.start_container(&container).await {
-            return self.failed_to_start(container, refusal).await;
+        if let Err(failure) = self.start_container(&container).await {
+            return self.failed_to_start(container, failure).await;
         }
-        drop(turn);
+        drop(permit);
         self.running(container).await
     }
 
     /// Starts a container that a previous agent process created.
-    async fn start(&self, container: P::Container, turn: StartPermit<'_>) -> TerminalStatus {
+    async fn start(&self, container: P::Container, permit: StartPermit<'_>) -> TerminalStatus {
         let started = self.start_container(&container).await;
-        drop(turn);
+        drop(permit);
         match started {
             Ok(()) => self.running(container).await,
-            Err(refusal) => self.failed_to_start(container, refusal).await,
+            Err(failure) => self.failed_to_start(container, failure).await,
         }
     }
 
     async fn failed_to_start(
         &self,
         container: P::Container,
-        refusal: TerminalStatus,
+        failure: TerminalStatus,
     ) -> TerminalStatus {
         container.stop(0).await;
-        let ending = container.wait().await;
-        let reason = StopReason::Other(refusal.message.clone());
+        let exit = container.wait().await;
+        let reason = StopReason::Other(failure.message.clone());
         let TerminalStatus { containers, .. } =
-            terminal_status(&ending, &self.assignment.spec, Some(&reason));
-        TerminalStatus { containers, ..refusal }
+            terminal_status(&exit, &self.assignment.spec, Some(&reason));
+        TerminalStatus { containers, ..failure }
     }
 
     async fn running(&self, container: P::Container) -> TerminalStatus {
@@ -232,10 +232,10 @@ impl<P: Driver> TaskRunner<P> {
         mut sized: Option<Time>,
         resize: bool,
     ) -> TerminalStatus {
-        let (performer, gate) = (&self.driver, &self.gates.probes);
-        let mut watch = TaskMonitor::begin(performer, &self.assignment, &container, resumed, gate);
-        let mut orders = self.orders.clone();
-        orders.mark_changed();
+        let (driver, gate) = (&self.driver, &self.gates.probes);
+        let mut watch = TaskMonitor::begin(driver, &self.assignment, &container, resumed, gate);
+        let mut stop_requests = self.orders.clone();
+        stop_requests.mark_changed();
         let mut assigned = self.assigned.clone();
         if resize {
             assigned.mark_changed();
@@ -244,32 +244,32 @@ impl<P: Driver> TaskRunner<P> {
         lease.mark_changed();
         let leased = self.assignment.spec.alone.needs_lease();
         let mut in_force = Arc::clone(&self.assignment);
-        let mut ending = pin!(container.wait());
-        let ending = loop {
+        let mut exit = pin!(container.wait());
+        let exit = loop {
             tokio::select! {
-                ending = &mut ending => break ending,
-                Ok(()) = orders.changed() => {
-                    let order = orders.borrow_and_update().clone();
-                    if let Some(order) = order {
+                exit = &mut exit => break exit,
+                Ok(()) = stop_requests.changed() => {
+                    let request = stop_requests.borrow_and_update().clone();
+                    if let Some(request) = request {
                         watch.end();
-                        container.stop(order.grace_ms).await;
+                        container.stop(request.grace_ms).await;
                     }
                 }
-                news = watch.next() => self.send_event(news).await,
+                event = watch.next() => self.send_event(event).await,
                 Ok(()) = lease.changed(), if leased => {
                     let until_ms = *lease.borrow_and_update();
                     container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
                 }
                 Ok(()) = assigned.changed() => {
-                    let wanted = assigned.borrow_and_update().clone();
-                    if self.resize(&container, &wanted, &mut sized).await {
-                        in_force = wanted;
+                    let desired = assigned.borrow_and_update().clone();
+                    if self.resize(&container, &desired, &mut sized).await {
+                        in_force = desired;
                     }
                 }
             }
         };
-        let reason = self.stop_request().and_then(|order| order.reason);
-        terminal_status(&ending, &in_force.spec, reason.as_ref())
+        let reason = self.stop_request().and_then(|request| request.reason);
+        terminal_status(&exit, &in_force.spec, reason.as_ref())
     }
 
     /// Applies the assigned size to a running container, and reports the result once per app
@@ -277,25 +277,25 @@ impl<P: Driver> TaskRunner<P> {
     async fn resize(
         &self,
         container: &P::Container,
-        wanted: &Assignment,
+        desired: &Assignment,
         sized: &mut Option<Time>,
     ) -> bool {
         if self.stop_request().is_some() {
             return false;
         }
-        let refused = container.resize(&wanted.spec).await.err().map(|refusal| refusal.message);
-        let (version, done) = (wanted.app_version, refused.is_none());
-        if let Some(why) = &refused {
+        let error = container.resize(&desired.spec).await.err().map(|failure| failure.message);
+        let (version, done) = (desired.app_version, error.is_none());
+        if let Some(why) = &error {
             tracing::warn!(task_id = %self.id(), why, "failed to resize task, keeping its previous size");
         }
         if sized.replace(version) != Some(version) {
-            self.send_event(TaskEvent::Resized(SizeReport { version, refused })).await;
+            self.send_event(TaskEvent::Resized(SizeReport { version, refused: error })).await;
         }
         done
     }
 
     fn never_ran(&self) -> TerminalStatus {
-        let reason = self.stop_request().and_then(|order| order.reason);
+        let reason = self.stop_request().and_then(|request| request.reason);
         TerminalStatus::never_ran(reason.as_ref())
     }
 
@@ -309,17 +309,17 @@ impl<P: Driver> TaskRunner<P> {
 
     /// Resolves when the task has to stop.
     async fn stop_requested(&self) {
-        let mut orders = self.orders.clone();
-        if orders.wait_for(Option::is_some).await.is_err() {
+        let mut stop_requests = self.orders.clone();
+        if stop_requests.wait_for(Option::is_some).await.is_err() {
             // The reconciler is gone, so no stop request will arrive. This future is about to be
             // dropped.
             std::future::pending::<()>().await;
         }
     }
 
-    async fn send_event(&self, news: TaskEvent) {
+    async fn send_event(&self, event: TaskEvent) {
         // Fails only if the reconciler has exited, in which case the event is not needed.
-        let _ = self.events.send(Event::Task(self.id().clone(), news)).await;
+        let _ = self.events.send(Event::Task(self.id().clone(), event)).await;
     }
 }
 

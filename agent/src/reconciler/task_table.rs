@@ -83,7 +83,7 @@ impl TaskTable {
     /// Returns the allocated resources. An exited task counts until the cluster removes its
     /// assignment, to match the master's accounting.
     pub(super) fn allocated(&self) -> Allocated {
-        let taken = self
+        let used = self
             .assignments
             .values()
             .fold(Resources::default(), |sum, a| sum.plus(&a.spec.resources));
@@ -91,7 +91,7 @@ impl TaskTable {
         let leased = self.assignments.values().any(|a| a.spec.alone.needs_lease());
         let devices = self.assignments.values().flat_map(|a| &a.spec.devices);
         let devices = devices.map(|device| device.held.clone()).collect();
-        Allocated { generation: self.generation, taken, ports, leased, devices }
+        Allocated { generation: self.generation, taken: used, ports, leased, devices }
     }
 
     /// Returns the ledger changes for a new assignment set. They must be written before `apply`.
@@ -124,11 +124,11 @@ impl TaskTable {
     /// Ensures that a task's next report is numbered after `sequence`. Returns whether the task was
     /// known.
     pub(super) fn continue_after(&mut self, id: &TaskId, sequence: u32) -> bool {
-        let known = self.records.contains_key(id);
-        let facts =
+        let has_record = self.records.contains_key(id);
+        let record =
             self.records.entry(id.clone()).or_insert_with(|| Self::new_record(&self.boot_id));
-        facts.sequence = facts.sequence.max(sequence);
-        known
+        record.sequence = record.sequence.max(sequence);
+        has_record
     }
 
     fn new_record(boot_id: &str) -> TaskRecord {
@@ -155,51 +155,51 @@ impl TaskTable {
         &mut self,
         id: &TaskId,
         state: TaskState,
-        news: StatusUpdate,
+        update: StatusUpdate,
     ) -> Option<Report> {
-        let facts =
+        let record =
             self.records.entry(id.clone()).or_insert_with(|| Self::new_record(&self.boot_id));
-        if facts.state.is_terminal() {
+        if record.state.is_terminal() {
             return None;
         }
-        facts.sequence += 1;
-        facts.state = state;
-        facts.ran |= state == TaskState::Running;
-        facts.boot_id.clone_from(&self.boot_id);
-        facts.healthy = news.healthy.or(facts.healthy);
-        facts.probes = news.probes.or(facts.probes.take());
-        facts.size = news.size.or(facts.size.take());
-        facts.ip = news.ip.or(facts.ip.take());
-        facts.running_since_ms = news.running_since_ms.or(facts.running_since_ms);
+        record.sequence += 1;
+        record.state = state;
+        record.ran |= state == TaskState::Running;
+        record.boot_id.clone_from(&self.boot_id);
+        record.healthy = update.healthy.or(record.healthy);
+        record.probes = update.probes.or(record.probes.take());
+        record.size = update.size.or(record.size.take());
+        record.ip = update.ip.or(record.ip.take());
+        record.running_since_ms = update.running_since_ms.or(record.running_since_ms);
         let pod = self.assignments.get(id).map_or(&[][..], |task| &task.spec.pod);
-        let message = match news.message.is_empty() && !state.is_terminal() {
-            true => restart_message(facts),
-            false => truncate_message(news.message),
+        let message = match update.message.is_empty() && !state.is_terminal() {
+            true => restart_message(record),
+            false => truncate_message(update.message),
         };
         if state.is_terminal() {
-            facts.last_end.clone_from(&message);
+            record.last_end.clone_from(&message);
         }
-        facts.containers =
-            merge_container_statuses(&facts.containers, pod, &news.containers, state, &message);
-        for container in &mut facts.containers {
+        record.containers =
+            merge_container_statuses(&record.containers, pod, &update.containers, state, &message);
+        for container in &mut record.containers {
             container.message = truncate_message(std::mem::take(&mut container.message));
         }
         let status = TaskStatus {
             task_id: id.clone(),
-            sequence: facts.sequence,
+            sequence: record.sequence,
             state,
             message,
-            healthy: facts.healthy,
-            ip: facts.ip.clone(),
-            exit_code: news.exit_code,
-            probes: facts.probes.clone(),
-            containers: facts.containers.clone(),
-            size: facts.size.clone(),
-            restarts: facts.restarts,
-            last_words: news.last_output,
-            reason: news.reason,
+            healthy: record.healthy,
+            ip: record.ip.clone(),
+            exit_code: update.exit_code,
+            probes: record.probes.clone(),
+            containers: record.containers.clone(),
+            size: record.size.clone(),
+            restarts: record.restarts,
+            last_words: update.last_output,
+            reason: update.reason,
         };
-        let mut changes = vec![Change::PutRecord(id.clone(), facts.clone())];
+        let mut changes = vec![Change::PutRecord(id.clone(), record.clone())];
         let superseded = self.supersede(&status);
         changes.extend(superseded.iter().cloned().map(Change::RemoveStatus));
         changes.push(Change::PutStatus(status.clone()));
@@ -215,15 +215,15 @@ impl TaskTable {
     /// Withdraws a task's terminal status because the task is restarting. Returns `None` if the
     /// task has not exited.
     pub(super) fn withdraw_exit(&mut self, id: &TaskId) -> Option<Report> {
-        let facts = self.records.get_mut(id).filter(|facts| facts.state.is_terminal())?;
-        facts.state = TaskState::Staging;
-        facts.healthy = None;
-        facts.ip = None;
-        facts.running_since_ms = None;
-        facts.stop_reason = None;
-        facts.probes = None;
-        facts.containers.clear();
-        facts.restarts = facts.restarts.saturating_add(1);
+        let record = self.records.get_mut(id).filter(|record| record.state.is_terminal())?;
+        record.state = TaskState::Staging;
+        record.healthy = None;
+        record.ip = None;
+        record.running_since_ms = None;
+        record.stop_reason = None;
+        record.probes = None;
+        record.containers.clear();
+        record.restarts = record.restarts.saturating_add(1);
         // Drop all unacknowledged reports from the previous run.
         let old = self.unacknowledged.remove(id).unwrap_or_default();
         let key = |(sequence, _)| StatusKey { task_id: id.clone(), sequence };
@@ -241,10 +241,10 @@ impl TaskTable {
         containers: &[ContainerStatus],
         healthy: Option<bool>,
     ) -> bool {
-        self.records.get(id).is_none_or(|facts| {
-            let told = &facts.containers;
-            let carried = merge_container_statuses(told, &[], containers, facts.state, "");
-            carried != *told || healthy.is_some() && healthy != facts.healthy
+        self.records.get(id).is_none_or(|record| {
+            let reported = &record.containers;
+            let carried = merge_container_statuses(reported, &[], containers, record.state, "");
+            carried != *reported || healthy.is_some() && healthy != record.healthy
         })
     }
 
@@ -265,18 +265,18 @@ impl TaskTable {
     fn supersede(&mut self, status: &TaskStatus) -> Vec<StatusKey> {
         let of_task = self.unacknowledged.entry(status.task_id.clone()).or_default();
         let needless = |old: TaskState| old != TaskState::Running || !status.state.is_terminal();
-        let (gone, mut kept): (Vec<_>, Vec<_>) =
+        let (superseded, mut retained): (Vec<_>, Vec<_>) =
             of_task.iter().partition(|(_, old)| needless(*old));
-        kept.push((status.sequence, status.state));
-        *of_task = kept;
+        retained.push((status.sequence, status.state));
+        *of_task = retained;
         let key = |(sequence, _)| StatusKey { task_id: status.task_id.clone(), sequence };
-        gone.into_iter().map(key).collect()
+        superseded.into_iter().map(key).collect()
     }
 
     /// Drops reports that the master has committed. Returns the keys of those that were still
     /// pending.
     pub(super) fn acknowledge(&mut self, keys: Vec<StatusKey>) -> Vec<StatusKey> {
-        let held = |key: &StatusKey| {
+        let remove_pending = |key: &StatusKey| {
             let of_task = self.unacknowledged.get_mut(&key.task_id)?;
             let at = of_task.iter().position(|(sequence, _)| *sequence == key.sequence)?;
             of_task.remove(at);
@@ -285,17 +285,17 @@ impl TaskTable {
             }
             Some(())
         };
-        let mut held = held;
-        keys.into_iter().filter(|key| held(key).is_some()).collect()
+        let mut remove_pending = remove_pending;
+        keys.into_iter().filter(|key| remove_pending(key).is_some()).collect()
     }
 
     /// Remembers why a task is being stopped.
     pub(super) fn record_stop_reason(&mut self, id: &TaskId, reason: &StopReason) -> Vec<Change> {
-        let Some(facts) = self.records.get_mut(id) else {
+        let Some(record) = self.records.get_mut(id) else {
             return Vec::new();
         };
-        facts.stop_reason = Some(reason.clone());
-        vec![Change::PutRecord(id.clone(), facts.clone())]
+        record.stop_reason = Some(reason.clone());
+        vec![Change::PutRecord(id.clone(), record.clone())]
     }
 
     /// Drops all state for a task. Returns the keys of its obsolete reports and the ledger changes.
@@ -315,12 +315,12 @@ impl TaskTable {
 }
 
 /// Returns the status message for a task that the agent has restarted locally.
-fn restart_message(facts: &TaskRecord) -> String {
-    match facts.restarts {
+fn restart_message(record: &TaskRecord) -> String {
+    match record.restarts {
         0 => String::new(),
         times => truncate_message(format!(
             "restarted locally {times}x while no master was reachable; last exit: {}",
-            facts.last_end
+            record.last_end
         )),
     }
 }
@@ -402,8 +402,8 @@ mod tests {
         let mut second = assignment("b", false);
         second.spec.host_ports = vec![31_000];
         book.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
-        let held = book.allocated();
-        assert_eq!((held.generation, held.taken.cpus_milli, held.ports), (3, 200, vec![31_000]));
+        let allocated = book.allocated();
+        assert_eq!((allocated.generation, allocated.taken.cpus_milli, allocated.ports), (3, 200, vec![31_000]));
         book.apply(4, vec![], &[TaskId::new("b")]);
         assert_eq!(book.allocated().taken.cpus_milli, 100);
     }

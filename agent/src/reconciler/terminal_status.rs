@@ -283,10 +283,10 @@ mod tests {
     #[test]
     fn a_dead_executor_is_a_failure_unless_it_was_being_stopped() {
         let spec = assignment("a", true).spec;
-        let told = terminal_status(&ContainerExit::ExecutorDied, &spec, None);
-        assert_eq!((told.state, told.message.as_str()), (TaskState::Failed, "executor died"));
-        let told =
+        let status = terminal_status(&ContainerExit::ExecutorDied, &spec, None);
+        assert_eq!((status.state, status.message.as_str()), (TaskState::Failed, "executor died"));
+        let status =
             terminal_status(&ContainerExit::ExecutorDied, &spec, Some(&StopReason::NodeShutdown));
-        assert_eq!((told.state, told.message.as_str()), (TaskState::Killed, "node went down"));
+        assert_eq!((status.state, status.message.as_str()), (TaskState::Killed, "node went down"));
     }
 }

@@ -16,7 +16,7 @@ pub(super) enum TaskMonitor {
 impl TaskMonitor {
     /// Starts all checks of a running task.
     pub(super) fn begin<P: Driver>(
-        performer: &Arc<P>,
+        driver: &Arc<P>,
         assignment: &Arc<Assignment>,
         container: &P::Container,
         resumed: InitialCheckState,
@@ -27,12 +27,12 @@ impl TaskMonitor {
             Arc::make_mut(&mut assignment).spec.health_checks = vec![check];
         }
         match container.pod_exits() {
-            Some(ends) => {
-                TaskMonitor::Pod(PodWatch::begin(performer, assignment, ip, &resumed, gate, ends))
+            Some(exits) => {
+                TaskMonitor::Pod(PodWatch::begin(driver, assignment, ip, &resumed, gate, exits))
             }
             None => {
-                let (performer, gate) = (Arc::clone(performer), Arc::clone(gate));
-                TaskMonitor::App(Checks::start(performer, assignment, ip, resumed, gate))
+                let (driver, gate) = (Arc::clone(driver), Arc::clone(gate));
+                TaskMonitor::App(Checks::start(driver, assignment, ip, resumed, gate))
             }
         }
     }

@@ -131,8 +131,8 @@ impl Hierarchies {
                         .filter(|o| V1_CONTROLLERS.contains(o))
                         .map(str::to_string)
                         .collect();
-                    let known = found.v1.iter().any(|m| m.controllers == controllers);
-                    if !controllers.is_empty() && !known {
+                    let is_duplicate = found.v1.iter().any(|m| m.controllers == controllers);
+                    if !controllers.is_empty() && !is_duplicate {
                         found.v1.push(V1Mount { controllers, mount });
                     }
                 }

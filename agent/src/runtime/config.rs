@@ -51,8 +51,8 @@ pub fn oci_config(
     cgroup: &str,
 ) -> Result<Configured, ConfigError> {
     let task = &launch.assignment.spec;
-    let given = task.image.as_ref().map(|i| i.parameters.as_slice()).unwrap_or_default();
-    let parameters = Parameters::parse(given)?;
+    let raw_parameters = task.image.as_ref().map(|i| i.parameters.as_slice()).unwrap_or_default();
+    let parameters = Parameters::parse(raw_parameters)?;
     let privileged = task.privileged || parameters.privileged;
     if privileged && !launch.allow_privileged {
         return Err(ConfigError::Privileged);
@@ -155,7 +155,7 @@ fn environment(
     hostname: &str,
 ) -> Result<Vec<String>, ConfigError> {
     let image = launch.image.as_ref().map(|i| i.env.as_slice()).unwrap_or_default();
-    let own = parameters.env.iter().chain(&launch.assignment.spec.env);
+    let task_env = parameters.env.iter().chain(&launch.assignment.spec.env);
     let mut env: Vec<String> = vec![PATH.into(), format!("HOSTNAME={hostname}")];
     if launch.assignment.spec.tty {
         env.push("TERM=xterm".into());
@@ -163,10 +163,10 @@ fn environment(
     if launch.image.is_none() {
         env.push(format!("HOME={SANDBOX}"));
     }
-    let given = image.iter().cloned().chain(own.map(|(name, value)| format!("{name}={value}")));
+    let entries = image.iter().cloned().chain(task_env.map(|(name, value)| format!("{name}={value}")));
     let firsts = launch.devices.iter().filter_map(|device| device.container_paths().next());
     let devices = firsts.enumerate().map(|(at, (path, _))| format!("{DEVICE_VARIABLE}{at}={path}"));
-    for entry in given.chain([format!("MESOS_SANDBOX={SANDBOX}")]).chain(devices) {
+    for entry in entries.chain([format!("MESOS_SANDBOX={SANDBOX}")]).chain(devices) {
         let name = entry.split_once('=').map(|(name, _)| name).unwrap_or_default();
         if name.is_empty() || entry.contains('\0') {
             return Err(ConfigError::Environment(entry));
@@ -235,7 +235,7 @@ fn capabilities(
     let drop_all = parameters.cap_drop.iter().any(|c| c == "ALL");
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {
-        let known = docker::CAPABILITIES.iter().find(|c| *c == added).copied();
+        let capability = docker::CAPABILITIES.iter().find(|c| *c == added).copied();
         let usual = DEFAULT_CAPABILITIES.iter().any(|c| c == added);
         if !usual && !launch.allow_privileged {
             let key = format!("cap-add={added}");
@@ -245,7 +245,7 @@ fn capabilities(
             }
             .into());
         }
-        set.extend(known.filter(|c| !set.contains(c)));
+        set.extend(capability.filter(|c| !set.contains(c)));
     }
     set.retain(bound);
     Ok(set)

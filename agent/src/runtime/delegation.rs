@@ -20,7 +20,7 @@ impl Hierarchies {
     pub fn delegate(&mut self, parent: &str) -> Result<(), CgroupError> {
         let (true, Some(unified)) = (self.is_unified(), &self.unified) else { return Ok(()) };
         let mut dir = unified.clone();
-        let mut given = enable(&dir, &self.unified_controllers);
+        let mut enabled = enable(&dir, &self.unified_controllers);
         for part in Path::new(parent).components() {
             let Component::Normal(name) = part else { continue };
             dir.push(name);
@@ -30,18 +30,18 @@ impl Hierarchies {
                 }
                 _ => {}
             }
-            given = enable(&dir, &given);
+            enabled = enable(&dir, &enabled);
         }
-        self.unified_controllers = given;
+        self.unified_controllers = enabled;
         Ok(())
     }
 }
 
-/// Enables as many of `wanted` as possible for the children of `dir`; returns those that are
+/// Enables as many of `controllers` as possible for the children of `dir`; returns those that are
 /// enabled.
-fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
+fn enable(dir: &Path, controllers: &[String]) -> Vec<String> {
     let file = dir.join("cgroup.subtree_control");
-    let missing: &[String] = if is_occupied(dir) { &[] } else { wanted };
+    let missing: &[String] = if is_occupied(dir) { &[] } else { controllers };
     for controller in missing {
         // Enable them individually, because the kernel rejects a combined write if any controller
         // fails.
@@ -51,7 +51,7 @@ fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
     }
     let enabled = fs::read_to_string(&file).unwrap_or_default();
     let has = |controller: &String| enabled.split_whitespace().any(|e| e == controller);
-    wanted.iter().filter(|c| has(c)).cloned().collect()
+    controllers.iter().filter(|c| has(c)).cloned().collect()
 }
 
 /// Returns whether a non-root cgroup has its own processes; the root is allowed to. For such a
@@ -88,17 +88,17 @@ mod tests {
     #[test]
     fn what_is_not_granted_is_not_known() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let mut machine = unified(dir.path());
+        let mut hierarchies = unified(dir.path());
         // A plain file enables nothing: it only stores the text written last ("+cpu", "+memory").
-        machine.delegate("/outer/inner").expect("directories can be made");
+        hierarchies.delegate("/outer/inner").expect("directories can be made");
         assert!(dir.path().join("outer/inner").is_dir());
-        assert!(!machine.has("cpu") && !machine.has("memory"));
-        machine.delegate("/outer/inner").expect("directories may be there");
-        let asked = fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
-        assert_eq!(asked, "+memory");
+        assert!(!hierarchies.has("cpu") && !hierarchies.has("memory"));
+        hierarchies.delegate("/outer/inner").expect("directories may be there");
+        let subtree_control = fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
+        assert_eq!(subtree_control, "+memory");
         assert!(!dir.path().join("outer/cgroup.subtree_control").exists(), "nothing to hand on");
         fs::write(dir.path().join("file"), "").expect("file");
-        assert!(matches!(machine.delegate("/file/inner"), Err(CgroupError::Create { .. })));
+        assert!(matches!(hierarchies.delegate("/file/inner"), Err(CgroupError::Create { .. })));
     }
 
     #[test]
@@ -106,12 +106,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         fs::write(dir.path().join("cgroup.procs"), "7\n").expect("procs");
         fs::write(dir.path().join("cgroup.subtree_control"), "memory\n").expect("control");
-        let wanted = ["cpu".to_string(), "memory".to_string()];
+        let controllers = ["cpu".to_string(), "memory".to_string()];
         fs::write(dir.path().join("cgroup.type"), "domain\n").expect("type");
-        assert_eq!(enable(dir.path(), &wanted), ["memory"]);
+        assert_eq!(enable(dir.path(), &controllers), ["memory"]);
         // The root has no `cgroup.type`, and may have processes of its own.
         fs::remove_file(dir.path().join("cgroup.type")).expect("removes");
-        enable(dir.path(), &wanted);
+        enable(dir.path(), &controllers);
         let text = fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
         assert_eq!(text, "+memory");
     }

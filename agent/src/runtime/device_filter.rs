@@ -105,8 +105,8 @@ fn compile(allowed: &[LinuxDeviceCgroup]) -> Vec<Instruction> {
         minor,
         access: ALL,
     });
-    let given = allowed.iter().filter(|rule| rule.allow()).map(Rule::of);
-    for rule in [any_mknod].into_iter().chain(defaults).chain(given) {
+    let configured = allowed.iter().filter(|rule| rule.allow()).map(Rule::of);
+    for rule in [any_mknod].into_iter().chain(defaults).chain(configured) {
         let equal = [(2, rule.kind), (4, rule.major), (5, rule.minor)].into_iter();
         let mut tests: Vec<Instruction> = equal
             .filter_map(|(register, value)| Some((register, value?)))

@@ -62,9 +62,9 @@ pub fn device_config(
     rules.extend(placed.iter().map(DeviceMapping::rule));
     if privileged {
         let all = devices_in_dir(Path::new("/dev"), "/dev", "rwm");
-        let given = |path: &String| placed.iter().any(|device| device.path == *path);
+        let is_mapped = |path: &String| placed.iter().any(|device| device.path == *path);
         let more: Vec<DeviceMapping> =
-            all.into_iter().filter(|device| !given(&device.path)).collect();
+            all.into_iter().filter(|device| !is_mapped(&device.path)).collect();
         placed.extend(more);
     }
     Ok((placed.iter().map(DeviceMapping::node).collect(), rules))
@@ -123,21 +123,21 @@ fn devices_in_dir(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMap
 
 /// Maps the device at a path, or returns `None` if the path is not a device.
 fn node(host: &Path, path: String, access: &str) -> Option<DeviceMapping> {
-    let seen = fs::symlink_metadata(host).ok()?;
-    let kind = match seen.file_type() {
+    let metadata = fs::symlink_metadata(host).ok()?;
+    let kind = match metadata.file_type() {
         kind if kind.is_char_device() => "c",
         kind if kind.is_block_device() => "b",
         _ => return None,
     };
-    let number = seen.rdev();
+    let number = metadata.rdev();
     Some(DeviceMapping {
         path,
         kind,
         major: u32::try_from(nix::sys::stat::major(number)).ok()?,
         minor: u32::try_from(nix::sys::stat::minor(number)).ok()?,
-        mode: seen.mode() & 0o7777,
-        uid: seen.uid(),
-        gid: seen.gid(),
+        mode: metadata.mode() & 0o7777,
+        uid: metadata.uid(),
+        gid: metadata.gid(),
         access: access.into(),
     })
 }

@@ -73,7 +73,7 @@ impl ExecSession {
     /// the message goes to the command's stderr instead.
     pub fn error_output(&self) -> Option<String> {
         self.terminal.as_ref()?;
-        Some(read_error_output(&self.dir.path.join(LOG_FILE))).filter(|words| !words.is_empty())
+        Some(read_error_output(&self.dir.path.join(LOG_FILE))).filter(|output| !output.is_empty())
     }
 
     /// Waits for the command to exit. Returns its exit code, or 128 + the signal number.

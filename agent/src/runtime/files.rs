@@ -42,12 +42,12 @@ pub fn write_name_resolution_files(
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     // Files that the container can write go on disk next to its upper layer, because the run
     // directory is in memory.
-    let place = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
+    let target_dir = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAME_RESOLUTION_FILES.iter().zip(texts) {
-        write_readable(&place.join(name), &text)?;
-        if place != dir {
-            symlink(place.join(name), dir.join(name))?;
+        write_readable(&target_dir.join(name), &text)?;
+        if target_dir != dir {
+            symlink(target_dir.join(name), dir.join(name))?;
         }
     }
     let servers = parameters.dns.iter().map(ToString::to_string).collect();
@@ -62,11 +62,11 @@ fn write_readable(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
-    let own = || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
+    let default_hosts = || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
     let mut text = match mounts::own_network(launch) {
-        true => own(),
+        true => default_hosts(),
         // With host networking, the container uses the host's `/etc/hosts`.
-        false => fs::read_to_string("/etc/hosts").unwrap_or_else(|_| own()),
+        false => fs::read_to_string("/etc/hosts").unwrap_or_else(|_| default_hosts()),
     };
     if !text.ends_with('\n') {
         text.push('\n');
@@ -74,8 +74,8 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     let _infallible = writeln!(text, "127.0.1.1\t{hostname}");
     for (name, address) in &parameters.hosts {
         // On the bridge, the gateway address is not known until the container is attached.
-        let here = address == HOST_GATEWAY && !mounts::own_network(launch);
-        let address = if here { "127.0.0.1" } else { address };
+        let is_localhost = address == HOST_GATEWAY && !mounts::own_network(launch);
+        let address = if is_localhost { "127.0.0.1" } else { address };
         let _infallible = writeln!(text, "{address}\t{name}");
     }
     text

@@ -77,8 +77,8 @@ impl TaskHandle {
     /// The task exited without starting. [`TaskHandle::wait`] returns the reason.
     pub async fn start(&self) -> Result<(), RuntimeError> {
         self.send(&ToExecutor::Start).await?;
-        let mut seen = self.state.clone();
-        let settled = seen.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
+        let mut state = self.state.clone();
+        let settled = state.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
         match settled.as_deref() {
             Ok(ExecutorState::Alive(_)) => Ok(()),
             Ok(ExecutorState::Ended(Some(record))) => match &record.failure {
@@ -118,16 +118,16 @@ impl TaskHandle {
     /// Kills the executor, and with it the container, unless it acknowledges the stop within
     /// `limit`.
     fn kill_unless_acknowledged(&self, limit: Duration) {
-        let (mut seen, executor) = (self.state.clone(), self.executor);
-        let answered = async move {
-            let stops = |seen: &ExecutorState| {
-                !matches!(seen, ExecutorState::Alive(Phase::Created | Phase::Running))
+        let (mut state, executor) = (self.state.clone(), self.executor);
+        let acknowledged = async move {
+            let stops = |state: &ExecutorState| {
+                !matches!(state, ExecutorState::Alive(Phase::Created | Phase::Running))
             };
-            seen.wait_for(stops).await.is_ok()
+            state.wait_for(stops).await.is_ok()
         };
         tokio::spawn(async move {
             if let (Err(_elapsed), Some(key)) =
-                (tokio::time::timeout(limit, answered).await, executor)
+                (tokio::time::timeout(limit, acknowledged).await, executor)
             {
                 tracing::warn!(pid = key.pid, "killing unresponsive executor");
                 let _refused = process::kill(key);
@@ -138,9 +138,9 @@ impl TaskHandle {
     /// Waits until the task has exited. Returns `None` if the executor died, taking the container with
     /// it; the caller must then clean up the task.
     pub async fn wait(&self) -> Option<ExitRecord> {
-        let mut seen = self.state.clone();
-        match seen.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
-            Ok(ExecutorState::Ended(ended)) => ended.clone(),
+        let mut state = self.state.clone();
+        match state.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
+            Ok(ExecutorState::Ended(exit)) => exit.clone(),
             // The connection's reader task was dropped with its runtime, so no more updates can
             // arrive.
             _ => None,
@@ -183,10 +183,10 @@ pub(super) async fn connect(dir: &Path) -> Result<InitialState, RuntimeError> {
         FromExecutor::Failed { message } => return Ok(InitialState::Failed(message)),
     };
     let writer = Arc::new(Mutex::new(writer));
-    let (tell, seen) = watch::channel(ExecutorState::Alive(phase));
-    tokio::spawn(follow(dir.to_path_buf(), reader, writer.clone(), tell));
+    let (sender, receiver) = watch::channel(ExecutorState::Alive(phase));
+    tokio::spawn(follow(dir.to_path_buf(), reader, writer.clone(), sender));
     let (dir, leased) = (dir.to_path_buf(), OnceLock::new());
-    Ok(InitialState::Alive(TaskHandle { init, executor: key, writer, state: seen, dir, leased }))
+    Ok(InitialState::Alive(TaskHandle { init, executor: key, writer, state: receiver, dir, leased }))
 }
 
 /// Resolves when the process has exited. Never resolves if `key` is `None`.
@@ -221,21 +221,21 @@ async fn follow(
     dir: PathBuf,
     mut reader: OwnedReadHalf,
     writer: Arc<Mutex<OwnedWriteHalf>>,
-    tell: watch::Sender<ExecutorState>,
+    sender: watch::Sender<ExecutorState>,
 ) {
-    let ended = loop {
+    let exit = loop {
         match receive(&mut reader).await {
             Ok(FromExecutor::Created { .. }) => continue,
             Ok(FromExecutor::Running { .. }) => {
-                tell.send_replace(ExecutorState::Alive(Phase::Running))
+                sender.send_replace(ExecutorState::Alive(Phase::Running))
             }
             Ok(FromExecutor::Stopping { .. }) => {
-                tell.send_replace(ExecutorState::Alive(Phase::Stopping))
+                sender.send_replace(ExecutorState::Alive(Phase::Stopping))
             }
             Ok(FromExecutor::Exited(record)) => break Some(record),
             Ok(FromExecutor::Failed { message }) => break Some(failed(message)),
             Err(_closed) => match after_close(&dir).await {
-                Closed::Ended(ended) => break ended,
+                Closed::Ended(exit) => break exit,
                 Closed::Reconnected(new_reader, new_writer) => {
                     reader = new_reader;
                     *writer.lock().await = new_writer;
@@ -244,7 +244,7 @@ async fn follow(
             },
         };
     };
-    tell.send_replace(ExecutorState::Ended(ended));
+    sender.send_replace(ExecutorState::Ended(exit));
 }
 
 fn failed(message: String) -> ExitRecord {
@@ -262,7 +262,7 @@ enum Closed {
 async fn after_close(dir: &Path) -> Closed {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     // An exiting process closes its sockets shortly before it disappears.
-    let gone = match key {
+    let exited = match key {
         Some(key) => tokio::task::spawn_blocking(move || process::wait_for_exit(key, EXIT_TIMEOUT))
             .await
             .unwrap_or(false),
@@ -271,7 +271,7 @@ async fn after_close(dir: &Path) -> Closed {
     if let Some(record) = read_file::<ExitRecord>(&dir.join(EXIT_FILE)) {
         return Closed::Ended(Some(record));
     }
-    if !gone {
+    if !exited {
         if let Ok((reader, writer)) = open(dir).await {
             return Closed::Reconnected(reader, writer);
         }
@@ -311,8 +311,8 @@ mod tests {
         });
         executor.kill().expect("kills");
         executor.wait().expect("reaps");
-        let ended = tokio::time::timeout(LIMIT, waiting).await.expect("notices").expect("returns");
-        assert!(matches!(ended, Err(RuntimeError::ExecutorDied)), "{ended:?}");
+        let result = tokio::time::timeout(LIMIT, waiting).await.expect("notices").expect("returns");
+        assert!(matches!(result, Err(RuntimeError::ExecutorDied)), "{result:?}");
     }
 
     #[tokio::test]
@@ -334,9 +334,9 @@ mod tests {
         };
         let _held = deaf.join().expect("it spoke");
         handle.kill_unless_acknowledged(Duration::ZERO);
-        let ended = tokio::task::spawn_blocking(move || executor.wait());
-        let ended = tokio::time::timeout(LIMIT, ended).await.expect("killed").expect("waited");
-        let status = ended.expect("reaps");
+        let exit = tokio::task::spawn_blocking(move || executor.wait());
+        let exit = tokio::time::timeout(LIMIT, exit).await.expect("killed").expect("waited");
+        let status = exit.expect("reaps");
         assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(libc::SIGKILL));
     }
 }

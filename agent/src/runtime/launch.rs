@@ -62,8 +62,8 @@ impl LaunchDevice {
     /// Returns each device node with its path in the container.
     pub fn container_paths(&self) -> impl Iterator<Item = (String, &DeviceNode)> {
         self.nodes.iter().enumerate().map(|(at, node)| {
-            let given = self.path.clone().filter(|_| at == 0);
-            (given.unwrap_or_else(|| format!("/dev/{}", node.name)), node)
+            let custom_path = self.path.clone().filter(|_| at == 0);
+            (custom_path.unwrap_or_else(|| format!("/dev/{}", node.name)), node)
         })
     }
 }

@@ -148,10 +148,10 @@ fn put(path: PathBuf, value: String) -> Result<(), CgroupError> {
 /// # Errors
 /// The error names the limit and the sysctl that raises the maximum.
 pub fn check_files(limits: &[Ulimit]) -> Result<(), ConfigError> {
-    let most = fs::read_to_string(OPEN_FILES_MAX).ok();
-    let Some(most) = most.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };
-    match limits.iter().find(|limit| limit.kind == "RLIMIT_NOFILE" && limit.hard > most) {
-        Some(limit) => Err(ConfigError::OpenFiles { asked: limit.hard, most }),
+    let nr_open = fs::read_to_string(OPEN_FILES_MAX).ok();
+    let Some(nr_open) = nr_open.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };
+    match limits.iter().find(|limit| limit.kind == "RLIMIT_NOFILE" && limit.hard > nr_open) {
+        Some(limit) => Err(ConfigError::OpenFiles { asked: limit.hard, most: nr_open }),
         None => Ok(()),
     }
 }
@@ -164,8 +164,8 @@ mod tests {
     fn more_open_files_than_the_kernel_gives_are_refused_with_the_setting() {
         let limit = |hard| Ulimit { kind: "RLIMIT_NOFILE".into(), soft: 1024, hard };
         assert!(check_files(&[limit(1024)]).is_ok());
-        let refused = check_files(&[limit(u64::MAX)]).expect_err("more than there are").to_string();
-        assert!(refused.contains("fs.nr_open"), "{refused}");
+        let error = check_files(&[limit(u64::MAX)]).expect_err("more than there are").to_string();
+        assert!(error.contains("fs.nr_open"), "{error}");
     }
 
     #[test]

@@ -152,8 +152,8 @@ impl Runtime {
         let prepared = run_blocking(move || shared.prepare(&launch, &prepare_dir)).await;
         let created = match prepared {
             Ok(()) => {
-                let turn = self.shared.creations.acquire().await;
-                let _turn = turn.expect("this semaphore is never closed");
+                let permit = self.shared.creations.acquire().await;
+                let _permit = permit.expect("this semaphore is never closed");
                 start::executor(&self.shared.config.executable, &dir, &secrets).await
             }
             Err(e) => Err(e),
@@ -180,7 +180,7 @@ impl Runtime {
         let dir = self.task_dir(task_id)?;
         let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
         let alive = || key.is_some_and(process::is_alive);
-        let answer = timeout(Duration::from_secs(ADOPT_TIMEOUT_S), async {
+        let response = timeout(Duration::from_secs(ADOPT_TIMEOUT_S), async {
             // An executor that has just started may not have a socket yet, so retry.
             loop {
                 match handle::connect(&dir).await {
@@ -192,7 +192,7 @@ impl Runtime {
                 }
             }
         });
-        match answer.await {
+        match response.await {
             Ok(Some(InitialState::Alive(handle))) => {
                 key.inspect(|executor| self.detach_from_service(executor.pid));
                 return Ok(Adopted::Live(handle));

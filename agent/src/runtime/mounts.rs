@@ -112,31 +112,31 @@ pub fn of_image(
     cgroup: &str,
     privileged: bool,
 ) -> Result<MountPlan, ConfigError> {
-    let rights = if privileged { "rw" } else { "ro" };
+    let access = if privileged { "rw" } else { "ro" };
     let mut mounts = kernel_mounts(parameters.shm_bytes.unwrap_or(SHM_BYTES));
-    mounts.push(mount("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", rights]));
-    mounts.extend(cgroup_view(host, cgroup, rights));
+    mounts.push(mount("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", access]));
+    mounts.extend(cgroup_view(host, cgroup, access));
     let names = if may_write_names(launch, parameters) { "rw" } else { "ro" };
     let file = ["bind", names, "nosuid", "nodev", "noexec"];
     for name in NAME_RESOLUTION_FILES {
         mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &file));
     }
     mounts.push(sandbox(launch));
-    let mut given = volumes(launch, parameters)?;
+    let mut task_mounts = volumes(launch, parameters)?;
     for (path, options) in &parameters.tmpfs {
         let mut all = vec!["nosuid", "nodev", "noexec"];
         all.extend(options.iter().map(String::as_str));
-        given.push(mount(path, "tmpfs", "tmpfs", &all));
+        task_mounts.push(mount(path, "tmpfs", "tmpfs", &all));
     }
     let mut seeds = seeds(launch)?;
-    let (own, own_seeds) = own_volumes(launch, parameters, &given);
-    given.extend(own);
+    let (implicit, own_seeds) = own_volumes(launch, parameters, &task_mounts);
+    task_mounts.extend(implicit);
     seeds.extend(own_seeds);
-    let host_devices = given.iter().any(|mount| mount["destination"] == "/dev");
-    given.retain(|mount| mount["destination"] != "/dev");
+    let host_devices = task_mounts.iter().any(|mount| mount["destination"] == "/dev");
+    task_mounts.retain(|mount| mount["destination"] != "/dev");
     // A nested mount must come after its parent.
-    given.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
-    mounts.extend(given);
+    task_mounts.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
+    mounts.extend(task_mounts);
     Ok(MountPlan { mounts, seeds, host_devices })
 }
 
@@ -156,12 +156,12 @@ fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
 fn own_volumes(
     launch: &Launch,
     parameters: &Parameters,
-    given: &[Value],
+    existing: &[Value],
 ) -> (Vec<Value>, Vec<(PathBuf, String)>) {
     let declared = launch.image.iter().flat_map(|image| &image.volumes);
-    let taken = |path: &str| given.iter().any(|mount| mount["destination"] == path);
+    let is_mounted = |path: &str| existing.iter().any(|mount| mount["destination"] == path);
     let missing = declared.map(|path| path.trim_end_matches('/')).filter(|path| {
-        parameters.read_only && path.starts_with('/') && depth(path) > 0 && !taken(path)
+        parameters.read_only && path.starts_with('/') && depth(path) > 0 && !is_mounted(path)
     });
     let (mut mounts, mut seeds) = (Vec::new(), Vec::new());
     for (at, path) in missing.enumerate() {
@@ -196,17 +196,17 @@ pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError
     // Keep /tmp on disk, so that temporary files do not count against the task's memory limit.
     mounts.push(bind(&launch.work_dir.join("tmp"), "/tmp", &["rbind", "rw", "nosuid", "nodev"]));
     mounts.push(sandbox(launch));
-    let mut given = volumes(launch, &Parameters::default())?;
-    given.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
-    mounts.extend(given);
+    let mut task_mounts = volumes(launch, &Parameters::default())?;
+    task_mounts.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
+    mounts.extend(task_mounts);
     Ok(MountPlan { mounts, ..MountPlan::default() })
 }
 
 /// Mounts the container's own cgroup. libcontainer's `cgroup` mount type is used only on v2,
 /// because on v1 it scans mountinfo once per controller.
-fn cgroup_view(host: &Host, cgroup: &str, rights: &str) -> Vec<Value> {
+fn cgroup_view(host: &Host, cgroup: &str, access: &str) -> Vec<Value> {
     let root = "/sys/fs/cgroup";
-    let flags = ["nosuid", "noexec", "nodev", rights];
+    let flags = ["nosuid", "noexec", "nodev", access];
     if host.hierarchies.is_unified() {
         return vec![mount(root, "cgroup", "cgroup", &flags)];
     }
@@ -214,9 +214,9 @@ fn cgroup_view(host: &Host, cgroup: &str, rights: &str) -> Vec<Value> {
     let mut mounts = vec![mount(root, "tmpfs", "tmpfs", &options)];
     for controller in CGROUP_VIEW_V1 {
         if let Some(mounted) = host.hierarchies.v1_mount(controller) {
-            let own = mounted.join(cgroup.trim_start_matches('/'));
-            let flags = ["rbind", rights, "nosuid", "noexec", "nodev"];
-            mounts.push(bind(&own, &format!("{root}/{controller}"), &flags));
+            let task_cgroup = mounted.join(cgroup.trim_start_matches('/'));
+            let flags = ["rbind", access, "nosuid", "noexec", "nodev"];
+            mounts.push(bind(&task_cgroup, &format!("{root}/{controller}"), &flags));
         }
     }
     mounts
@@ -304,8 +304,8 @@ fn host_volume(
     }
     let destination = destination(container_path)?;
     // If the operator allows host volumes, they are mounted without `nosuid` and `nodev`.
-    let rights = if writable { "rw" } else { "rro" };
-    Ok(bind(Path::new(host_path), &destination, &["rbind", rights]))
+    let access = if writable { "rw" } else { "rro" };
+    Ok(bind(Path::new(host_path), &destination, &["rbind", access]))
 }
 
 /// Returns a bind mount for a volume that bramble manages.

@@ -100,8 +100,8 @@ pub fn kill(key: ProcessKey) -> io::Result<()> {
     };
     match (sent, io::Error::last_os_error()) {
         (0, _) => Ok(()),
-        (_, gone) if gone.raw_os_error() == Some(libc::ESRCH) => Ok(()),
-        (_, refused) => Err(refused),
+        (_, error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
+        (_, failure) => Err(failure),
     }
 }
 
@@ -109,13 +109,13 @@ pub fn kill(key: ProcessKey) -> io::Result<()> {
 pub fn wait_for_exit(key: ProcessKey, limit: Duration) -> bool {
     let Some(fd) = open_pidfd(key) else { return true };
     let mut poll = [nix::poll::PollFd::new(fd.as_fd(), nix::poll::PollFlags::POLLIN)];
-    let end = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     loop {
-        let left = end.saturating_duration_since(Instant::now()).as_millis();
+        let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         match nix::poll::poll(&mut poll, u16::try_from(left).unwrap_or(u16::MAX)) {
             // Interrupted by a signal, possibly SIGCHLD from the awaited process.
             Err(nix::Error::EINTR) => {}
-            ended => return matches!(ended, Ok(n) if n > 0),
+            result => return matches!(result, Ok(n) if n > 0),
         }
     }
 }

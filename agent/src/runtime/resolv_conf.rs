@@ -117,11 +117,11 @@ pub(super) fn set_dns_server(dir: &Path, server: Ipv4Addr) -> io::Result<()> {
 
 /// Updates every task's file whenever the host's files change. Runs until dropped.
 pub(super) async fn follow_host(run_dir: &Path) {
-    let mut known = None;
+    let mut previous = None;
     loop {
         let host = Some(HostFiles::read());
-        if host != known {
-            known = host;
+        if host != previous {
+            previous = host;
             let run_dir = run_dir.to_path_buf();
             let _cancelled = tokio::task::spawn_blocking(move || update_all(&run_dir)).await;
         }
@@ -173,8 +173,8 @@ fn container_resolv_conf(host: &str, upstream: impl FnOnce() -> String) -> Strin
 fn reachable_nameservers(text: &str) -> Vec<String> {
     text.lines()
         .filter_map(|line| {
-            let mut words = line.split_whitespace();
-            (words.next() == Some("nameserver")).then(|| words.next()).flatten()
+            let mut fields = line.split_whitespace();
+            (fields.next() == Some("nameserver")).then(|| fields.next()).flatten()
         })
         // An IPv6 address with a zone (`fe80::1%eth0`) fails to parse and is dropped. That is
         // intended, since the container does not have that interface.

@@ -30,8 +30,8 @@ pub(super) fn make_private(dir: &Path) -> Result<(), RuntimeError> {
 
 /// Returns the name of a task's directory and cgroup.
 pub(super) fn dir_name(task_id: &str) -> Result<String, RuntimeError> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-+:@".contains(c);
-    if task_id.is_empty() || task_id.starts_with('.') || !task_id.chars().all(plain) {
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || "._-+:@".contains(c);
+    if task_id.is_empty() || task_id.starts_with('.') || !task_id.chars().all(is_valid_char) {
         return Err(RuntimeError::TaskId(task_id.to_string()));
     }
     if task_id.len() <= NAME_BYTES_MAX {

@@ -81,8 +81,8 @@ pub fn compiled(run_dir: &Path, granted: &[&str]) -> Result<PathBuf, SeccompProf
 
 /// Returns the additional system calls that these capabilities allow.
 fn of_capabilities(granted: &[&str]) -> BTreeSet<&'static str> {
-    let own = WITH_CAPABILITY.iter().filter(|(capability, _)| granted.contains(capability));
-    own.flat_map(|(_, calls)| calls.split_whitespace()).collect()
+    let entries = WITH_CAPABILITY.iter().filter(|(capability, _)| granted.contains(capability));
+    entries.flat_map(|(_, calls)| calls.split_whitespace()).collect()
 }
 
 fn version(calls: &BTreeSet<&str>) -> String {
@@ -111,13 +111,13 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
         }
     }
     let with_capability = WITH_CAPABILITY.iter().flat_map(|(_, calls)| calls.split_whitespace());
-    let refused: BTreeSet<&str> = DENIED.split_whitespace().chain(with_capability).collect();
-    for name in refused.into_iter().filter(|name| !more.contains(name) && *name != "clone") {
+    let denied: BTreeSet<&str> = DENIED.split_whitespace().chain(with_capability).collect();
+    for name in denied.into_iter().filter(|name| !more.contains(name) && *name != "clone") {
         if let Ok(call) = ScmpSyscall::from_name(name) {
             filter.add_rule(ScmpAction::Errno(libc::EPERM), call)?;
         }
     }
-    let refusal = ScmpAction::Errno(libc::EPERM);
+    let deny = ScmpAction::Errno(libc::EPERM);
     let mut rule = |action, name: &str, compare, with: u64| -> Result<(), SeccompError> {
         match ScmpSyscall::from_name(name) {
             Ok(call) => {
@@ -130,11 +130,11 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
     if !more.contains("clone") {
         rule(ScmpAction::Allow, "clone", ScmpCompareOp::MaskedEqual(NEW_NAMESPACES), 0)?;
         for flag in (0..u64::BITS).map(|bit| 1 << bit).filter(|flag| NEW_NAMESPACES & flag != 0) {
-            rule(refusal, "clone", ScmpCompareOp::MaskedEqual(flag), flag)?;
+            rule(deny, "clone", ScmpCompareOp::MaskedEqual(flag), flag)?;
         }
     }
     rule(ScmpAction::Allow, "socket", ScmpCompareOp::NotEqual, AF_VSOCK)?;
-    rule(refusal, "socket", ScmpCompareOp::Equal, AF_VSOCK)?;
+    rule(deny, "socket", ScmpCompareOp::Equal, AF_VSOCK)?;
     for personality in PERSONALITIES {
         rule(ScmpAction::Allow, "personality", ScmpCompareOp::Equal, personality)?;
     }
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn dangerous_calls_are_not_listed() {
-        let words: Vec<&str> = ALLOWED
+        let syscalls: Vec<&str> = ALLOWED
             .lines()
             .filter(|l| !l.starts_with('#'))
             .flat_map(str::split_whitespace)
@@ -208,11 +208,11 @@ mod tests {
             "acct",
             "syslog",
         ] {
-            assert!(!words.contains(&call), "{call}");
+            assert!(!syscalls.contains(&call), "{call}");
         }
-        let mut sorted = words.clone();
+        let mut sorted = syscalls.clone();
         sorted.sort_unstable();
         sorted.dedup();
-        assert_eq!(sorted.len(), words.len(), "no call is listed twice");
+        assert_eq!(sorted.len(), syscalls.len(), "no call is listed twice");
     }
 }

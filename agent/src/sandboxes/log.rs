@@ -213,14 +213,14 @@ impl LogReader {
             rotated = None;
         }
         if let Some(lines) = tail_lines {
-            let mut wanted = u64::from(lines);
+            let mut remaining = u64::from(lines);
             for part in [&mut part, &mut rotated].into_iter().flatten() {
-                let (begin, found) = match wanted {
+                let (begin, found) = match remaining {
                     0 => (part.length()?, 0),
-                    _ => part.tail(wanted)?,
+                    _ => part.tail(remaining)?,
                 };
                 part.seek(begin)?;
-                wanted -= found;
+                remaining -= found;
             }
         }
         Ok(Self { current, rotated, part, stamps: None })
@@ -259,17 +259,17 @@ impl LogReader {
         }
         // The rotation is detected before the old file is read for the last time, so no line
         // written to it is lost.
-        let turned = match (LogSegment::open(&self.current)?, &self.part) {
+        let new_segment = match (LogSegment::open(&self.current)?, &self.part) {
             (Some(new), Some(old)) if new.inode == old.inode => None,
             (new, _) => new,
         };
         if let Some(part) = &mut self.part {
             let bytes = part.read_stamped(&mut self.stamps)?;
-            if !bytes.is_empty() || turned.is_none() {
+            if !bytes.is_empty() || new_segment.is_none() {
                 return Ok(bytes);
             }
         }
-        match turned {
+        match new_segment {
             Some(mut part) => {
                 let bytes = part.read_stamped(&mut self.stamps)?;
                 self.part = Some(part);
@@ -369,12 +369,12 @@ mod tests {
     fn planted_files_are_refused() {
         let sandbox = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/etc/passwd", sandbox.path().join("stdout")).unwrap();
-        let refused = LogReader::open(sandbox.path(), "stdout", None);
-        assert!(matches!(refused, Err(LogError::Open { .. })));
+        let result = LogReader::open(sandbox.path(), "stdout", None);
+        assert!(matches!(result, Err(LogError::Open { .. })));
         let fifo = sandbox.path().join("stderr");
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRUSR).unwrap();
-        let refused = LogReader::open(sandbox.path(), "stderr", None);
-        assert!(matches!(refused, Err(LogError::NotAFile { .. })));
+        let result = LogReader::open(sandbox.path(), "stderr", None);
+        assert!(matches!(result, Err(LogError::NotAFile { .. })));
     }
 
     /// Writes a log whose lines start at the given offsets and times.

@@ -34,7 +34,7 @@ struct LocalAddress {
     mask: IpAddr,
 }
 
-/// Returns the address at which other nodes reach this node. `known` was reported last, `near`
+/// Returns the address at which other nodes reach this node. `previous` was reported last, `peers`
 /// lists the addresses of each other node (latest first), and `advertised` is the operator's
 /// override.
 ///
@@ -42,54 +42,54 @@ struct LocalAddress {
 /// NAT all share the same address.
 pub(super) fn advertised_address(
     advertised: Option<&str>,
-    near: &[Vec<SocketAddr>],
-    known: &AdvertisedAddress,
+    peers: &[Vec<SocketAddr>],
+    previous: &AdvertisedAddress,
 ) -> AdvertisedAddress {
     let all = addresses();
     let ip = advertised
         .and_then(|host| host.parse().ok())
-        .or_else(|| choose_address(&all, near, known, source_address));
+        .or_else(|| choose_address(&all, peers, previous, source_address));
     let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
     AdvertisedAddress { host: advertised.map_or_else(|| ip.clone(), str::to_string), ip }
 }
 
 fn choose_address(
     all: &[LocalAddress],
-    near: &[Vec<SocketAddr>],
-    known: &AdvertisedAddress,
+    peers: &[Vec<SocketAddr>],
+    previous: &AdvertisedAddress,
     speaks_from: fn(SocketAddr) -> Option<IpAddr>,
 ) -> Option<IpAddr> {
     // Use only each node's latest address, because an older address may now belong to this node.
-    let latest = || near.iter().filter_map(|node| node.first());
+    let latest = || peers.iter().filter_map(|node| node.first());
     let others: BTreeSet<IpAddr> = latest().map(|other| other.ip().to_canonical()).collect();
-    let own = |ip: &IpAddr| all.iter().any(|own| own.ip == *ip) && !others.contains(ip);
-    let told: Option<IpAddr> = known.ip.parse().ok();
-    let known = told.filter(own);
+    let local = |ip: &IpAddr| all.iter().any(|local| local.ip == *ip) && !others.contains(ip);
+    let previous_ip: Option<IpAddr> = previous.ip.parse().ok();
+    let previous = previous_ip.filter(local);
     // Each node votes for the source address that this node would use to reach it.
-    let mut said: BTreeMap<IpAddr, u32> = BTreeMap::new();
+    let mut vote_counts: BTreeMap<IpAddr, u32> = BTreeMap::new();
     for other in latest().take(ROUTE_LOOKUPS_MAX) {
         let ip = other.ip().to_canonical();
-        if let Some(from) = speaks_from(*other).filter(own) {
-            let on_link = all.iter().any(|own| own.ip == from && own.is_on_link(ip));
-            *said.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
+        if let Some(from) = speaks_from(*other).filter(local) {
+            let on_link = all.iter().any(|local| local.ip == from && local.is_on_link(ip));
+            *vote_counts.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
         }
     }
-    let most = said.values().max().copied().unwrap_or_default();
-    let best = |ip: &IpAddr| said.is_empty() || said.get(ip) == Some(&most);
-    let far = || {
+    let max_votes = vote_counts.values().max().copied().unwrap_or_default();
+    let best = |ip: &IpAddr| vote_counts.is_empty() || vote_counts.get(ip) == Some(&max_votes);
+    let default_route = || {
         DEFAULT_ROUTE_PROBES
             .iter()
             .filter_map(|ip| speaks_from(SocketAddr::new(*ip, PORT)))
-            .find(own)
+            .find(local)
     };
-    known
+    previous
         .filter(best)
-        .or_else(|| said.iter().find(|(_, votes)| **votes == most).map(|(ip, _)| *ip))
-        .or_else(far)
-        .or_else(|| all.iter().map(|own| own.ip).find(own))
-        .or_else(|| all.first().map(|own| own.ip))
+        .or_else(|| vote_counts.iter().find(|(_, votes)| **votes == max_votes).map(|(ip, _)| *ip))
+        .or_else(default_route)
+        .or_else(|| all.iter().map(|local| local.ip).find(local))
+        .or_else(|| all.first().map(|local| local.ip))
         // A node without any network keeps its last address.
-        .or(told)
+        .or(previous_ip)
 }
 
 impl LocalAddress {
@@ -121,11 +121,11 @@ fn source_address(other: SocketAddr) -> Option<IpAddr> {
 
 /// Returns whether an address is potentially routable from other nodes.
 fn is_usable(ip: IpAddr) -> bool {
-    let near = match ip {
+    let link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    !(near || ip.is_loopback() || ip.is_unspecified())
+    !(link_local || ip.is_loopback() || ip.is_unspecified())
 }
 
 /// Returns this host's usable addresses, IPv4 first.
@@ -149,7 +149,7 @@ fn addresses() -> Vec<LocalAddress> {
             all.push(LocalAddress { ip, mask });
         }
     }
-    all.sort_by_key(|own| own.ip.is_ipv6());
+    all.sort_by_key(|local| local.ip.is_ipv6());
     all
 }
 
@@ -174,26 +174,26 @@ mod tests {
 
     #[test]
     fn the_advertised_address_takes_precedence() {
-        let named = advertised_address(Some("pi.example"), &[], &AdvertisedAddress::default());
-        assert_eq!(named.host, "pi.example");
-        let ip = advertised_address(Some("192.0.2.7"), &[], &named);
+        let advertised = advertised_address(Some("pi.example"), &[], &AdvertisedAddress::default());
+        assert_eq!(advertised.host, "pi.example");
+        let ip = advertised_address(Some("192.0.2.7"), &[], &advertised);
         assert_eq!((ip.host.as_str(), ip.ip.as_str()), ("192.0.2.7", "192.0.2.7"));
     }
 
     #[test]
     fn prefers_the_network_shared_with_other_nodes() {
-        let own = |ip: &str| LocalAddress {
+        let local = |ip: &str| LocalAddress {
             ip: ip.parse().unwrap(),
             mask: "255.255.255.0".parse().unwrap(),
         };
         let at = |ip: &str| SocketAddr::new(ip.parse().unwrap(), 7443);
         // The first interface is a virtual machine's uplink and has the default route.
-        let all = [own("10.0.2.15"), own("10.77.0.1")];
+        let all = [local("10.0.2.15"), local("10.77.0.1")];
         let speaks = |other: SocketAddr| {
-            let near = other.ip().to_string().starts_with("10.77.0.");
-            Some(if near { "10.77.0.1" } else { "10.0.2.15" }.parse().unwrap())
+            let on_link = other.ip().to_string().starts_with("10.77.0.");
+            Some(if on_link { "10.77.0.1" } else { "10.0.2.15" }.parse().unwrap())
         };
-        let known = |ip: &str| AdvertisedAddress { host: ip.into(), ip: ip.into() };
+        let advertised = |ip: &str| AdvertisedAddress { host: ip.into(), ip: ip.into() };
         let rows: [(&[Vec<SocketAddr>], &str, &str); 7] = [
             (&[], "", "10.0.2.15"),
             (&[vec![at("10.77.0.2")]], "10.0.2.15", "10.77.0.1"),
@@ -204,25 +204,25 @@ mod tests {
             (&[], "10.77.0.1", "10.77.0.1"),
             (&[vec![at("127.0.0.1")]], "10.0.2.15", "10.0.2.15"),
         ];
-        for (near, before, want) in rows {
-            let found = choose_address(&all, near, &known(before), speaks);
-            assert_eq!(found, Some(want.parse().unwrap()), "{near:?}");
+        for (on_link, before, want) in rows {
+            let found = choose_address(&all, on_link, &advertised(before), speaks);
+            assert_eq!(found, Some(want.parse().unwrap()), "{on_link:?}");
         }
-        assert_eq!(choose_address(&[], &[], &known("10.77.0.1"), speaks), Some(all[1].ip));
+        assert_eq!(choose_address(&[], &[], &advertised("10.77.0.1"), speaks), Some(all[1].ip));
         // Two nodes on one host share its only address.
         let found =
-            choose_address(&all[..1], &[vec![at("10.0.2.15")]], &known("10.0.2.15"), speaks);
+            choose_address(&all[..1], &[vec![at("10.0.2.15")]], &advertised("10.0.2.15"), speaks);
         assert_eq!(found, Some(all[0].ip));
     }
 
     #[test]
     fn an_address_is_retained_while_the_host_has_it() {
-        let own = addresses();
-        let gone = AdvertisedAddress { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
-        assert_eq!(advertised_address(None, &[], &gone) == gone, own.is_empty());
-        for ip in own.into_iter().map(|own| own.ip) {
-            let known = AdvertisedAddress { host: ip.to_string(), ip: ip.to_string() };
-            assert_eq!(advertised_address(None, &[], &known), known);
+        let local = addresses();
+        let stale = AdvertisedAddress { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
+        assert_eq!(advertised_address(None, &[], &stale) == stale, local.is_empty());
+        for ip in local.into_iter().map(|local| local.ip) {
+            let previous = AdvertisedAddress { host: ip.to_string(), ip: ip.to_string() };
+            assert_eq!(advertised_address(None, &[], &previous), previous);
         }
     }
 }

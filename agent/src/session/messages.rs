@@ -30,14 +30,14 @@ const RESYNCS_MAX: usize = 1;
 /// ports.
 pub(super) async fn handshake(
     agent: &Agent,
-    (life, serves): (u64, bool),
+    (incarnation, serves): (u64, bool),
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
-    let hello = ToMaster::Hello { agent: agent.clone(), life, services: true, serves };
+    let hello = ToMaster::Hello { agent: agent.clone(), life: incarnation, services: true, serves };
     write_frame(send, &hello).await?;
-    let answer = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
-    match answer.await.map_err(|_| SessionError::HandshakeTimeout)?? {
+    let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
+    match response.await.map_err(|_| SessionError::HandshakeTimeout)?? {
         Some(ToAgent::Welcome) => Ok(()),
         Some(ToAgent::NotLeading { leader, masters }) => {
             Err(SessionError::NotLeading { leader, masters })
@@ -82,31 +82,31 @@ pub(super) fn with_hardware(agent: &Agent, hardware: &Hardware) -> Agent {
 /// Exchanges messages until the stream closes or an assignment set cannot be applied.
 pub(super) async fn exchange_messages(
     agent: &Agent,
-    heard: MessageContext<'_>,
+    context: MessageContext<'_>,
     send: impl AsyncWrite + Unpin,
     receive: impl AsyncRead + Unpin,
 ) -> Result<(), SessionError> {
     let (resync, resyncs) = mpsc::channel(RESYNCS_MAX);
     tokio::select! {
-        ended = receive_loop(heard, receive, resync) => ended,
-        ended = send_loop(agent, heard, send, resyncs) => ended,
+        result = receive_loop(context, receive, resync) => result,
+        result = send_loop(agent, context, send, resyncs) => result,
     }
 }
 
 /// Handles the leader's messages.
 async fn receive_loop(
-    heard: MessageContext<'_>,
+    context: MessageContext<'_>,
     mut receive: impl AsyncRead + Unpin,
     resync: mpsc::Sender<()>,
 ) -> Result<(), SessionError> {
-    let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = heard;
-    while let Some(said) = read_chunked(&mut receive).await? {
-        match said {
+    let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = context;
+    while let Some(message) = read_chunked(&mut receive).await? {
+        match message {
             ToAgent::Welcome | ToAgent::NotLeading { .. } => {
                 return Err(SessionError::UnexpectedMessage);
             }
             ToAgent::Masters(masters) => {
-                masters.iter().for_each(|seen| directory.record_gossip(seen))
+                masters.iter().for_each(|observation| directory.record_gossip(observation))
             }
             ToAgent::Members { masters, removed } => {
                 directory.set_removed(removed.into_iter().collect());
@@ -120,14 +120,14 @@ async fn receive_loop(
                     tracing::error!(error, "failed to renew this node's certificate");
                 }
             }
-            ToAgent::Services(news) => {
+            ToAgent::Services(update) => {
                 if let Some(gateway) = gateway {
-                    gateway.update_services(news);
+                    gateway.update_services(update);
                 }
             }
-            ToAgent::Certificates(news) => {
+            ToAgent::Certificates(update) => {
                 if let Some(gateway) = gateway {
-                    gateway.update_certificates(news);
+                    gateway.update_certificates(update);
                 }
             }
             ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
@@ -164,33 +164,33 @@ async fn receive_loop(
 /// Sends offers and the statuses that this session has not sent yet.
 async fn send_loop(
     agent: &Agent,
-    heard: MessageContext<'_>,
+    context: MessageContext<'_>,
     mut send: impl AsyncWrite + Unpin,
     mut resyncs: mpsc::Receiver<()>,
 ) -> Result<(), SessionError> {
-    let MessageContext { reconciling, images, .. } = heard;
-    let mut hardware = heard.hardware.clone();
+    let MessageContext { reconciling, images, .. } = context;
+    let mut hardware = context.hardware.clone();
     let mut statuses = reconciling.outbox.watch();
-    let mut held = reconciling.held.clone();
+    let mut allocated = reconciling.held.clone();
     // Without a gateway, these never change.
-    let (mut occupied, (mut serves, mut numbered)) = match heard.gateway {
+    let (mut occupied, (mut serves, mut numbered)) = match context.gateway {
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
         None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
     };
     let mut told_serves = 0;
-    let mut offers = Offers::new(agent.clone(), heard.withheld);
+    let mut offers = Offers::new(agent.clone(), context.withheld);
     let mut sent = BTreeSet::new();
     let mut removed = reconciling.removed.clone();
     let mut told_removed = BTreeSet::new();
     let mut of_images = ImageReporter::of(images);
-    let mut looks = tokio::time::interval(PORT_SCAN_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut port_scans = tokio::time::interval(PORT_SCAN_INTERVAL);
+    port_scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Run the first scan now instead of on the interval's first tick.
-    looks.reset();
+    port_scans.reset();
     offers.scan_ports();
     let mut renew = Instant::now();
-    let has_moved = || heard.reach.is_some_and(|look| look(&agent.reach) != agent.reach);
-    let mut nodes = heard.directory.changes();
+    let has_moved = || context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach);
+    let mut nodes = context.directory.changes();
     // A new node may have been discovered since the address was chosen.
     let mut moved = has_moved();
     loop {
@@ -202,32 +202,32 @@ async fn send_loop(
             }
             write_frame(&mut send, &ToMaster::Statuses(unsent)).await?;
         }
-        let gone = removed.borrow_and_update().clone();
-        let news: Vec<VolumeId> = gone.difference(&told_removed).cloned().collect();
-        if !news.is_empty() {
-            write_frame(&mut send, &ToMaster::VolumesRemoved(news)).await?;
+        let all_removed = removed.borrow_and_update().clone();
+        let newly_removed: Vec<VolumeId> = all_removed.difference(&told_removed).cloned().collect();
+        if !newly_removed.is_empty() {
+            write_frame(&mut send, &ToMaster::VolumesRemoved(newly_removed)).await?;
         }
-        told_removed = gone;
+        told_removed = all_removed;
         of_images.send_updates(&mut send).await?;
-        let seen = hardware.borrow_and_update().clone();
-        let now = Agent { reach: agent.reach.clone(), ..with_hardware(heard.bare, &seen) };
+        let reading = hardware.borrow_and_update().clone();
+        let now = Agent { reach: agent.reach.clone(), ..with_hardware(context.bare, &reading) };
         if now != *agent || moved {
             // Attributes are part of the agent's record, which is updated only by a new session's
             // handshake.
             return Err(SessionError::Changed);
         }
-        offers.set_hardware(seen);
+        offers.set_hardware(reading);
         let now_serves = *serves.borrow_and_update();
         if *numbered.borrow_and_update() && now_serves != told_serves {
             write_frame(&mut send, &ToMaster::Serves(now_serves)).await?;
             told_serves = now_serves;
         }
         offers.set_occupied_service_ports(occupied.borrow_and_update().clone());
-        let offer = offers.next(&held.borrow_and_update());
+        let offer = offers.next(&allocated.borrow_and_update());
         if let Some(offer) = offer {
             write_frame(&mut send, &ToMaster::Offer(offer)).await?;
         }
-        let leased = held.borrow().leased;
+        let leased = allocated.borrow().leased;
         if leased && renew <= Instant::now() {
             // Take the time before sending, so that a slow response cannot extend the lease.
             write_frame(&mut send, &ToMaster::Renew { asked_ms: uptime_ms() }).await?;
@@ -238,7 +238,7 @@ async fn send_loop(
         tokio::select! {
             Ok(()) = statuses.changed() => {}
             // Ports of an exited task can be offered at once.
-            Ok(()) = held.changed() => offers.scan_ports(),
+            Ok(()) = allocated.changed() => offers.scan_ports(),
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
             Ok(()) = serves.changed() => {}
@@ -246,7 +246,7 @@ async fn send_loop(
             Ok(()) = hardware.changed() => {}
             () = of_images.changed() => {}
             Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
-            _ = looks.tick() => {
+            _ = port_scans.tick() => {
                 offers.scan_ports();
                 moved = has_moved();
             }
@@ -268,8 +268,8 @@ struct ImageReporter<'a> {
 
 impl<'a> ImageReporter<'a> {
     fn of(images: &'a Exchange) -> Self {
-        let (inquiries, held) = (images.query_changes(), images.held());
-        Self { queries: images.register_session(), inquiries, held, reported: Arc::default() }
+        let (inquiries, local_images) = (images.query_changes(), images.held());
+        Self { queries: images.register_session(), inquiries, held: local_images, reported: Arc::default() }
     }
 
     /// Reports the local images if they have changed, and sends new queries.
@@ -277,15 +277,15 @@ impl<'a> ImageReporter<'a> {
         &mut self,
         send: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), SessionError> {
-        let held = self.held.borrow_and_update().clone();
-        if held != self.reported {
-            write_frame(send, &ToMaster::Images(held.to_vec())).await?;
-            self.reported = held;
+        let local_images = self.held.borrow_and_update().clone();
+        if local_images != self.reported {
+            write_frame(send, &ToMaster::Images(local_images.to_vec())).await?;
+            self.reported = local_images;
         }
         self.inquiries.mark_unchanged();
         for HolderQuery { number, reference, digest } in self.queries.take_unsent() {
-            let asked = ToMaster::WhoHolds { inquiry: number, reference, digest };
-            write_frame(send, &asked).await?;
+            let query = ToMaster::WhoHolds { inquiry: number, reference, digest };
+            write_frame(send, &query).await?;
         }
         Ok(())
     }

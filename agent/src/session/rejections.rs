@@ -39,7 +39,7 @@ impl RejectingMasters {
         if self.masters.insert(master) {
             return false;
         }
-        let due = self.last_logged.is_none_or(|said| now.duration_since(said) >= LOG_INTERVAL);
+        let due = self.last_logged.is_none_or(|logged_at| now.duration_since(logged_at) >= LOG_INTERVAL);
         if due {
             self.last_logged = Some(now);
         }
@@ -54,15 +54,15 @@ mod tests {
     #[test]
     fn logs_on_the_second_rejection_and_then_once_a_minute() {
         let mut doubters = RejectingMasters::default();
-        let (one, other, begin) = (NodeId::new("one"), NodeId::new("other"), Instant::now());
-        let mut news = |id: &NodeId, after| {
+        let (first, other, begin) = (NodeId::new("one"), NodeId::new("other"), Instant::now());
+        let mut should_log = |id: &NodeId, after| {
             doubters.should_log(id.clone(), begin + Duration::from_secs(after))
         };
-        assert!(!news(&one, 0) && !news(&other, 0));
-        assert!(news(&one, 1));
-        assert!(!news(&other, 2) && !news(&one, 60));
-        assert!(news(&other, 61));
-        assert!(doubters.contains(Some(&one)) && !doubters.contains(None));
+        assert!(!should_log(&first, 0) && !should_log(&other, 0));
+        assert!(should_log(&first, 1));
+        assert!(!should_log(&other, 2) && !should_log(&first, 60));
+        assert!(should_log(&other, 61));
+        assert!(doubters.contains(Some(&first)) && !doubters.contains(None));
         assert!(!doubters.contains(Some(&NodeId::new("third"))));
     }
 }

@@ -30,7 +30,7 @@ pub async fn run_session(
     // The simulation has no images.
     let images = Exchange::default();
     let (_, hardware) = watch::channel(Arc::<Hardware>::default());
-    let heard = messages::MessageContext {
+    let context = messages::MessageContext {
         reconciling,
         directory,
         images: &images,
@@ -41,5 +41,5 @@ pub async fn run_session(
         gateway: None,
         reach: None,
     };
-    messages::exchange_messages(agent, heard, send, receive).await
+    messages::exchange_messages(agent, context, send, receive).await
 }

@@ -39,9 +39,9 @@ pub(super) async fn serve(
         };
         tokio::pin!(reading);
         let mut read = false;
-        let ended = loop {
+        let exit = loop {
             tokio::select! {
-                ended = session.wait() => break ended,
+                exit = session.wait() => break exit,
                 () = &mut reading, if !read => read = true,
                 Some((rows, columns)) = sizes.recv() => {
                     if let Err(error) = session.resize(rows, columns) {
@@ -54,11 +54,11 @@ pub(super) async fn serve(
             // Any later output comes from a child that outlived the command, and is dropped.
             let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
         }
-        if let Some(words) = session.error_output() {
+        if let Some(error_output) = session.error_output() {
             // Fails only if the stream has closed.
-            let _ = outputs.send(ExecOutput::Stderr(format!("{words}\r\n").into_bytes())).await;
+            let _ = outputs.send(ExecOutput::Stderr(format!("{error_output}\r\n").into_bytes())).await;
         }
-        let last = match ended {
+        let last = match exit {
             Ok(code) => ExecOutput::Exited(code),
             Err(error) => ExecOutput::Failed(crate::driver::chain(&error)),
         };

@@ -33,7 +33,7 @@ pub(super) async fn load(
     tokio::pin!(loading);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told = 0;
+    let mut reported = 0;
     let last = loop {
         tokio::select! {
             loaded = &mut loading => break match loaded {
@@ -43,8 +43,8 @@ pub(super) async fn load(
             Some(line) = lines.recv() => write_frame(send, &LoadProgress::Note(line)).await?,
             _ = ticks.tick() => {
                 let now = read.load(Ordering::Relaxed);
-                if now != told {
-                    told = now;
+                if now != reported {
+                    reported = now;
                     write_frame(send, &LoadProgress::Read(now)).await?;
                 }
             }

@@ -29,7 +29,7 @@ pub(super) struct LogRequest {
 
 pub(super) async fn serve(
     sandboxes: &Sandboxes,
-    roster: &TaskStates,
+    task_states: &TaskStates,
     wanted: LogRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
@@ -41,14 +41,14 @@ pub(super) async fn serve(
     let mut reader = Some(reader);
     loop {
         // Check before reading, because a task that has already exited has written its last lines.
-        let lives = is_active(roster, &wanted.task_id);
+        let active = is_active(task_states, &wanted.task_id);
         let bytes = read(&mut reader).await?;
         if !bytes.is_empty() {
             send.write_all(&bytes).await.map_err(StreamError::Write)?;
             continue;
         }
         send.flush().await.map_err(StreamError::Write)?;
-        if !wanted.follow || !lives {
+        if !wanted.follow || !active {
             return Ok(());
         }
         tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
@@ -96,8 +96,8 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|_| StreamError::Stopped)
 }
 
-fn is_active(roster: &TaskStates, id: &TaskId) -> bool {
-    roster.state_of(id).is_some_and(|seen| seen != ObservedState::Exited)
+fn is_active(task_states: &TaskStates, id: &TaskId) -> bool {
+    task_states.state_of(id).is_some_and(|observed| observed != ObservedState::Exited)
 }
 
 #[cfg(test)]
@@ -131,10 +131,10 @@ mod tests {
     }
 
     /// Serves a log into a pipe; returns the pipe's reading end.
-    fn begin(ground: &Fixture, wanted: LogRequest) -> tokio::io::DuplexStream {
+    fn begin(fixture: &Fixture, wanted: LogRequest) -> tokio::io::DuplexStream {
         let (mut send, receive) = tokio::io::duplex(64);
-        let (sandboxes, roster) = (ground.sandboxes.clone(), Arc::clone(&ground.roster));
-        tokio::spawn(async move { serve(&sandboxes, &roster, wanted, &mut send).await });
+        let (sandboxes, task_states) = (fixture.sandboxes.clone(), Arc::clone(&fixture.roster));
+        tokio::spawn(async move { serve(&sandboxes, &task_states, wanted, &mut send).await });
         receive
     }
 
@@ -146,11 +146,11 @@ mod tests {
 
     #[tokio::test]
     async fn serves_existing_content_without_follow() {
-        let ground = fixture();
-        let (sandbox, _) = ground.sandboxes.create(&TaskId::new("a")).unwrap();
+        let env = fixture();
+        let (sandbox, _) = env.sandboxes.create(&TaskId::new("a")).unwrap();
         std::fs::write(sandbox.join("stdout"), "one\ntwo\n").unwrap();
         for (tail, expected) in [(None, "one\ntwo\n"), (Some(1), "two\n")] {
-            let mut receive = begin(&ground, wanted("a", false, tail));
+            let mut receive = begin(&env, wanted("a", false, tail));
             let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
             assert_eq!(reply, Some(StreamReply::Ready));
             assert_eq!(rest(receive).await, expected);
@@ -159,9 +159,9 @@ mod tests {
 
     #[tokio::test]
     async fn unknown_tasks_and_hostile_ids_are_not_found() {
-        let ground = fixture();
+        let env = fixture();
         for id in ["nobody", "../../etc"] {
-            let mut receive = begin(&ground, wanted(id, false, None));
+            let mut receive = begin(&env, wanted(id, false, None));
             let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
             assert!(matches!(reply, Some(StreamReply::NotFound(_))), "{reply:?}");
         }
@@ -169,11 +169,11 @@ mod tests {
 
     #[tokio::test]
     async fn following_ends_with_the_task_and_misses_nothing() {
-        let ground = fixture();
+        let env = fixture();
         let id = TaskId::new("a");
-        let (sandbox, _) = ground.sandboxes.create(&id).unwrap();
-        ground.roster.set(&id, ObservedState::Running);
-        let mut receive = begin(&ground, wanted("a", true, None));
+        let (sandbox, _) = env.sandboxes.create(&id).unwrap();
+        env.roster.set(&id, ObservedState::Running);
+        let mut receive = begin(&env, wanted("a", true, None));
         let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
         assert_eq!(reply, Some(StreamReply::Ready));
         std::fs::write(sandbox.join("stdout"), "one\n").unwrap();
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(&first, b"one\n");
         std::fs::rename(sandbox.join("stdout"), sandbox.join("stdout.1")).unwrap();
         std::fs::write(sandbox.join("stdout"), "two\n").unwrap();
-        ground.roster.set(&id, ObservedState::Exited);
+        env.roster.set(&id, ObservedState::Exited);
         assert_eq!(rest(receive).await, "two\n");
     }
 }

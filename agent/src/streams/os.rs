@@ -71,18 +71,18 @@ impl InitClient {
         }
     }
 
-    async fn call(&self, request: &Request, most: Duration) -> io::Result<Reply> {
+    async fn call(&self, request: &Request, limit: Duration) -> io::Result<Reply> {
         let exchange = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
             let mut line = serde_json::to_vec(request)?;
             line.push(b'\n');
             stream.write_all(&line).await?;
-            let mut answer = String::new();
+            let mut response = String::new();
             let read = stream.take(LINE_BYTES_MAX as u64);
-            BufReader::new(read).read_line(&mut answer).await?;
-            Ok(serde_json::from_str(&answer)?)
+            BufReader::new(read).read_line(&mut response).await?;
+            Ok(serde_json::from_str(&response)?)
         };
-        timeout(most, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+        timeout(limit, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
     /// Saves an update file to disk and has init write it to the spare slot.
@@ -182,9 +182,9 @@ pub(super) async fn handle_request(
     request: OsRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    let answer = system.request(request).await;
+    let response = system.request(request).await;
     write_frame(send, &StreamReply::Ready).await?;
-    Ok(write_frame(send, &answer).await?)
+    Ok(write_frame(send, &response).await?)
 }
 
 /// Receives an update file and installs it, reporting progress.
@@ -203,17 +203,17 @@ pub(super) async fn stage(
     tokio::pin!(taking);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told = 0;
+    let mut reported = 0;
     let last = loop {
         tokio::select! {
-            taken = &mut taking => break match taken {
+            result = &mut taking => break match result {
                 Ok(()) => LoadProgress::Done(Vec::new()),
                 Err(reason) => LoadProgress::Failed(reason),
             },
             _ = ticks.tick() => {
                 let now = read.load(Ordering::Relaxed);
-                if now != told {
-                    told = now;
+                if now != reported {
+                    reported = now;
                     write_frame(send, &LoadProgress::Read(now)).await?;
                 }
             }
@@ -233,7 +233,7 @@ mod tests {
     /// Starts a fake init process that records its requests and the contents of update files.
     fn fake_init(dir: &TempDir) -> tokio::sync::mpsc::UnboundedReceiver<(Request, Vec<u8>)> {
         let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
-        let (sender, asked) = tokio::sync::mpsc::unbounded_channel();
+        let (sender, requests) = tokio::sync::mpsc::unbounded_channel();
         tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
@@ -251,13 +251,13 @@ mod tests {
                     }
                     _ => (Reply::Done, Vec::new()),
                 };
-                let mut answer = serde_json::to_vec(&reply).unwrap();
-                answer.push(b'\n');
+                let mut response = serde_json::to_vec(&reply).unwrap();
+                response.push(b'\n');
                 sender.send((request, content)).unwrap();
-                stream.write_all(&answer).await.unwrap();
+                stream.write_all(&response).await.unwrap();
             }
         });
-        asked
+        requests
     }
 
     fn slots() -> Slots {
@@ -291,8 +291,8 @@ mod tests {
     #[tokio::test]
     async fn requests_fail_without_a_node_image() {
         let dir = tempfile::tempdir().unwrap();
-        let answer = system(&dir).request(OsRequest::Slots).await;
-        assert_eq!(answer, OsReply::Refused(NO_IMAGE.into()));
+        let response = system(&dir).request(OsRequest::Slots).await;
+        assert_eq!(response, OsReply::Refused(NO_IMAGE.into()));
         let last = staged(&system(&dir), b"good").await;
         assert_eq!(last, LoadProgress::Failed(NO_IMAGE.into()));
     }
@@ -300,7 +300,7 @@ mod tests {
     #[tokio::test]
     async fn requests_are_forwarded_to_init() {
         let dir = tempfile::tempdir().unwrap();
-        let mut asked = fake_init(&dir);
+        let mut requests = fake_init(&dir);
         let system = system(&dir);
         let OsReply::Slots(slots) = system.request(OsRequest::Slots).await else { panic!("slots") };
         assert_eq!((&*slots.slot, &*slots.lasting, slots.trial_seconds_left), ("b", "a", Some(9)));
@@ -308,18 +308,18 @@ mod tests {
             system.request(OsRequest::Try { alone: true, drained: true }).await,
             OsReply::Done
         );
-        assert_eq!(asked.recv().await.unwrap().0, Request::Slots);
-        assert_eq!(asked.recv().await.unwrap().0, Request::Try { alone: true, drained: true });
+        assert_eq!(requests.recv().await.unwrap().0, Request::Slots);
+        assert_eq!(requests.recv().await.unwrap().0, Request::Try { alone: true, drained: true });
     }
 
     #[tokio::test]
     async fn an_update_reaches_init_intact_and_is_then_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let mut asked = fake_init(&dir);
+        let mut requests = fake_init(&dir);
         let system = system(&dir);
         let file = [b"good".to_vec(), vec![7; 300_000]].concat();
         assert_eq!(staged(&system, &file).await, LoadProgress::Done(Vec::new()));
-        assert_eq!(asked.recv().await.unwrap().1, file);
+        assert_eq!(requests.recv().await.unwrap().1, file);
         let last = staged(&system, b"bad").await;
         assert_eq!(last, LoadProgress::Failed("not a bramble update file".into()));
         assert!(!dir.path().join(UPDATE_DIR).join(UPDATE_FILE).exists());

@@ -32,10 +32,10 @@ impl History {
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
         let busy = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
-        let machine = &now.machine;
-        let used = machine.memory_bytes.saturating_sub(machine.memory_available_bytes);
-        let mut whole = UsageStep {
-            cpu_milli: busy(last.machine.busy_ms, machine.busy_ms),
+        let host = &now.machine;
+        let used = host.memory_bytes.saturating_sub(host.memory_available_bytes);
+        let mut total = UsageStep {
+            cpu_milli: busy(last.machine.busy_ms, host.busy_ms),
             memory_kib: clamp(used >> 10),
             ..UsageStep::default()
         };
@@ -48,12 +48,12 @@ impl History {
         }
         for (app, traffic) in &now.traffic {
             let requests = since(last.traffic.get(app), traffic);
-            whole.add(&UsageStep { latency_ms: 0, ..requests });
+            total.add(&UsageStep { latency_ms: 0, ..requests });
             if requests.requests > 0 || apps.contains_key(app) {
                 apps.entry(app.clone()).or_default().add(&requests);
             }
         }
-        self.host.push(whole);
+        self.host.push(total);
         for app in apps.keys() {
             if self.apps.len() < APPS_MAX && !self.apps.contains_key(app) {
                 self.apps.insert(app.clone(), TimeSeries::default());
@@ -81,8 +81,8 @@ impl TimeSeries {
         self.hour.push_front(step);
         self.hour.truncate(Span::Hour.steps());
         self.gathered.push(step);
-        let whole = (Span::Day.step_s() / Span::Hour.step_s()) as usize;
-        if self.gathered.len() >= whole {
+        let steps_per_window = (Span::Day.step_s() / Span::Hour.step_s()) as usize;
+        if self.gathered.len() >= steps_per_window {
             self.day.push_front(mean(&self.gathered));
             self.day.truncate(Span::Day.steps());
             self.gathered.clear();
@@ -112,8 +112,8 @@ fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
     // A counter that went down means that the gateway was restarted.
     let none = AppTraffic::default();
     let before = before.filter(|before| before.requests <= now.requests).unwrap_or(&none);
-    let latency = now.latency.iter().enumerate().map(|(place, count)| {
-        count.saturating_sub(before.latency.get(place).copied().unwrap_or_default())
+    let latency = now.latency.iter().enumerate().map(|(bucket, count)| {
+        count.saturating_sub(before.latency.get(bucket).copied().unwrap_or_default())
     });
     let fresh = AppTraffic {
         requests: now.requests - before.requests,
@@ -179,8 +179,8 @@ mod tests {
         let day = history.steps(Some(&web), Span::Day);
         let expected = UsageStep { requests: 2000, errors: 200, ..expected };
         assert_eq!((day.len(), day[0]), (10, expected));
-        let machine = history.steps(None, Span::Hour)[0];
-        assert_eq!((machine.cpu_milli, machine.memory_kib, machine.requests), (500, 3, 100));
+        let host = history.steps(None, Span::Hour)[0];
+        assert_eq!((host.cpu_milli, host.memory_kib, host.requests), (500, 3, 100));
         // The gateway restarts and its counters reset. Then all activity stops.
         history.record(measured(201 * 15_000, 7));
         assert_eq!(history.steps(Some(&web), Span::Hour)[0].requests, 7);

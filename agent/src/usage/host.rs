@@ -59,8 +59,8 @@ mod tests {
         assert_eq!(processors(stat), (2, 1600));
         assert_eq!(processors(""), (0, 0));
         assert_eq!(kib("MemTotal:   1000 kB\nMemAvailable: 7 kB\n", "MemAvailable:"), 7);
-        let here = measure(Path::new("/"), Path::new("/sys"));
-        assert!(here.cpus > 0 && here.busy_ms > 0 && here.memory_bytes > 0, "{here:?}");
-        assert!(here.disk_bytes >= here.disk_free_bytes && here.disk_bytes > 0, "{here:?}");
+        let usage = measure(Path::new("/"), Path::new("/sys"));
+        assert!(usage.cpus > 0 && usage.busy_ms > 0 && usage.memory_bytes > 0, "{usage:?}");
+        assert!(usage.disk_bytes >= usage.disk_free_bytes && usage.disk_bytes > 0, "{usage:?}");
     }
 }

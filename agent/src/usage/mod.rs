@@ -52,8 +52,8 @@ impl UsageMeter {
         let tasks = self.reconciling.tasks().await.unwrap_or_default();
         let meter = self.clone();
         let read = move || {
-            let ids = tasks.into_iter().flat_map(|own| {
-                let (assignment, pod) = (&own.assignment, &own.assignment.spec.pod);
+            let ids = tasks.into_iter().flat_map(|local| {
+                let (assignment, pod) = (&local.assignment, &local.assignment.spec.pod);
                 let app = assignment.app_id.clone();
                 let ids = match pod.is_empty() {
                     true => vec![assignment.task_id.clone()],
@@ -67,21 +67,21 @@ impl UsageMeter {
             });
             (measure_machine(&meter.data_dir, &meter.sysfs), used.collect())
         };
-        let (machine, tasks): (HostUsage, Vec<TaskUsage>) =
+        let (host, tasks): (HostUsage, Vec<TaskUsage>) =
             tokio::task::spawn_blocking(read).await.unwrap_or_default();
         let vitals = self.hardware.borrow().vitals.clone();
         let ended_busy_ms = self.ended(&tasks);
-        UsageReport { machine, tasks, ended_busy_ms, vitals, traffic }
+        UsageReport { machine: host, tasks, ended_busy_ms, vitals, traffic }
     }
 
     fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        for task in std::mem::replace(&mut ended.last, now.to_vec()) {
-            if !now.iter().any(|one| one.id == task.id) {
-                *ended.busy_ms.entry(task.app).or_default() += task.busy_ms;
+        let mut exited = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        for task in std::mem::replace(&mut exited.last, now.to_vec()) {
+            if !now.iter().any(|current| current.id == task.id) {
+                *exited.busy_ms.entry(task.app).or_default() += task.busy_ms;
             }
         }
-        ended.busy_ms.clone()
+        exited.busy_ms.clone()
     }
 
     /// Returns the usage history of an app on this node, or of the host if `app` is `None`, newest

@@ -11,23 +11,23 @@ pub const CASES: &[Case] = &[Case { name: "a_crowd_starts_and_leaves", run: crow
 const CONTAINERS: usize = 40;
 const VARIABLE: &str = "BRAMBLE_TEST_CROWD";
 
-fn crowd(ground: Fixture) -> Outcome {
+fn crowd(fixture: Fixture) -> Outcome {
     let crowd = match std::env::var(VARIABLE) {
         Ok(count) => count.parse().map_err(|_| format!("{VARIABLE} is not a number: {count:?}"))?,
         Err(_) => CONTAINERS,
     };
-    let alone = Instant::now();
-    let mut first = ground.start(ground.command("first", "sleep 1000; true"))?;
-    println!("    one container created and started: {} ms", alone.elapsed().as_millis());
-    ground.block(first.stop(0))?.map_err(text)?;
-    ground.exited(&mut first)?;
-    ground.clean("first")?;
+    let single_start = Instant::now();
+    let mut first = fixture.start(fixture.command("first", "sleep 1000; true"))?;
+    println!("    one container created and started: {} ms", single_start.elapsed().as_millis());
+    fixture.block(first.stop(0))?.map_err(text)?;
+    fixture.exited(&mut first)?;
+    fixture.clean("first")?;
 
     let before = Instant::now();
     let launches: Vec<_> =
-        (0..crowd).map(|n| ground.command(&format!("t{n}"), "sleep 1000; true")).collect();
-    let runtime = ground.runtime.clone();
-    let handles = ground.block(async move {
+        (0..crowd).map(|n| fixture.command(&format!("t{n}"), "sleep 1000; true")).collect();
+    let runtime = fixture.runtime.clone();
+    let handles = fixture.block(async move {
         let mut starting = tokio::task::JoinSet::new();
         for launch in launches {
             let runtime = runtime.clone();
@@ -42,7 +42,7 @@ fn crowd(ground: Fixture) -> Outcome {
     let mut handles = handles.into_iter().collect::<Outcome<Vec<_>>>()?;
     println!("    {crowd} containers running: {} ms", before.elapsed().as_millis());
     let before = Instant::now();
-    let ended = ground.block(async {
+    let result = fixture.block(async {
         for handle in &handles {
             handle.stop(0).await.map_err(text)?;
         }
@@ -50,11 +50,11 @@ fn crowd(ground: Fixture) -> Outcome {
             handle.wait().await;
         }
         for n in 0..crowd {
-            ground.runtime.clean(&format!("t{n}")).await.map_err(text)?;
+            fixture.runtime.clean(&format!("t{n}")).await.map_err(text)?;
         }
         Ok::<(), String>(())
     })?;
     println!("    all gone: {} ms", before.elapsed().as_millis());
-    ended?;
-    expect(ground.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
+    result?;
+    expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
 }

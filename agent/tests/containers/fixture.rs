@@ -165,9 +165,9 @@ impl Fixture {
 
 /// Polls a condition until it holds. Fails after `TEST_TIMEOUT`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
-    let end = Instant::now() + TEST_TIMEOUT;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !holds() {
-        if Instant::now() > end {
+        if Instant::now() > deadline {
             return Err(format!("timed out waiting for {what}"));
         }
         std::thread::sleep(Duration::from_millis(2));

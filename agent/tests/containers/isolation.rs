@@ -26,57 +26,57 @@ fn shell(line: &str) -> TaskCommand {
     TaskCommand::Shell(line.to_string())
 }
 
-fn an_image_runs_as_docker_would(ground: Fixture) -> Outcome {
-    let mut launch = ground.image("t", TaskCommand::Args(vec!["b".into(), "c".into()]))?;
+fn an_image_runs_as_docker_would(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.image("t", TaskCommand::Args(vec!["b".into(), "c".into()]))?;
     let image = launch.image.as_mut().ok_or("an image task")?;
     image.entrypoint = vec!["/bin/sh".into(), "-c".into(), "echo $0 $1 $FROM_IMAGE $PWD".into()];
     image.cmd = vec!["unused".into()];
     image.env = vec!["FROM_IMAGE=yes".into(), "GREETING=overridden".into()];
     image.working_dir = Some("/made/for/us".into());
-    let record = ground.run(launch)?;
-    let out = ground.log("t", "stdout");
+    let record = fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
     expect(record.code == 0 && out == "b c yes /made/for/us\n", format!("{record:?} {out}"))?;
 
-    let mut launch = ground.image("u", TaskCommand::ImageDefault)?;
+    let mut launch = fixture.image("u", TaskCommand::ImageDefault)?;
     let image = launch.image.as_mut().ok_or("an image task")?;
     let line = "hostname; cat /etc/resolv.conf /etc/hostname; echo $GREETING $HOME; \
                 touch /written && echo writable; touch $MESOS_SANDBOX/file; cat /proc/1/comm; \
                 ls -d /sys/fs/cgroup/*memory* > /dev/null && echo cgroup";
     image.cmd = vec!["sh".into(), "-c".into(), line.into()];
-    ground.run(launch)?;
-    let out = ground.log("u", "stdout");
+    fixture.run(launch)?;
+    let out = fixture.log("u", "stdout");
     let host = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let host: String = host.lines().map(|line| format!("{line}\n")).collect();
     let want = format!("box\n{host}box\nhello /root\nwritable\nsh\ncgroup\n");
-    expect(out == want, format!("{out}{}", ground.log("u", "stderr")))?;
-    expect(ground.dir.path().join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
-    expect(!ground.dir.path().join("layer/written").exists(), "the layer stays as it was")
+    expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))?;
+    expect(fixture.dir.path().join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
+    expect(!fixture.dir.path().join("layer/written").exists(), "the layer stays as it was")
 }
 
-fn users_are_the_images(ground: Fixture) -> Outcome {
+fn users_are_the_images(fixture: Fixture) -> Outcome {
     let line = "id; touch /mnt/mesos/sandbox/mine && echo mine; echo $HOME; \
                 cat /proc/self/status | grep -E 'CapEff|NoNewPrivs'; echo again > /dev/stdout";
-    let mut launch = ground.image("t", shell(line))?;
+    let mut launch = fixture.image("t", shell(line))?;
     launch.assignment.spec.user = Some("web".into());
-    ground.run(launch)?;
-    let out = ground.log("t", "stdout");
+    fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
     let want = "uid=33(web) gid=34(web) groups=29(audio),34(web)\nmine\n/srv\n\
                 CapEff:\t0000000000000000\nNoNewPrivs:\t0\nagain\n";
-    expect(out == want, format!("{out}{}", ground.log("t", "stderr")))?;
-    let mut launch = ground.image("u", shell("id -u; id -g; id -G"))?;
+    expect(out == want, format!("{out}{}", fixture.log("t", "stderr")))?;
+    let mut launch = fixture.image("u", shell("id -u; id -g; id -G"))?;
     launch.image.as_mut().ok_or("an image task")?.user = Some("1234:5678".into());
-    ground.run(launch)?;
-    let out = ground.log("u", "stdout");
+    fixture.run(launch)?;
+    let out = fixture.log("u", "stdout");
     expect(out == "1234\n5678\n5678\n", out)?;
-    let launch = ground.image("v", shell("id -G; grep CapEff /proc/self/status"))?;
-    ground.run(launch)?;
-    let out = ground.log("v", "stdout");
+    let launch = fixture.image("v", shell("id -G; grep CapEff /proc/self/status"))?;
+    fixture.run(launch)?;
+    let out = fixture.log("v", "stdout");
     // Docker's 00000000a80425fb without CAP_MKNOD; the groups of a root shell are not passed on.
     expect(out == "0\nCapEff:\t00000000a00425fb\n", out)
 }
 
-fn command_tasks_see_little(ground: Fixture) -> Outcome {
-    let secret = ground.dir.path().join("secret");
+fn command_tasks_see_little(fixture: Fixture) -> Outcome {
+    let secret = fixture.dir.path().join("secret");
     fs::write(&secret, "key").map_err(text)?;
     let line = format!(
         "ls -A / | sort | tr '\\n' ' '; echo; \
@@ -88,49 +88,49 @@ fn command_tasks_see_little(ground: Fixture) -> Outcome {
          find / -xdev -type s 2>/dev/null; grep -c . /etc/passwd > /dev/null && echo etc; \
          ls /proc | grep -c '^[0-9]' | grep -q '^[1-9]$' && echo own processes",
         secret.display(),
-        ground.dir.path().display(),
+        fixture.dir.path().display(),
     );
-    let record = ground.run(ground.command("t", &line))?;
-    let out = ground.log("t", "stdout");
+    let record = fixture.run(fixture.command("t", &line))?;
+    let out = fixture.log("t", "stdout");
     let mut lines = out.lines();
     let root = lines.next().unwrap_or_default();
     for entry in root.split_whitespace() {
-        let known = ["bin", "sbin", "usr", "etc", "dev", "proc", "run", "tmp", "mnt"];
-        expect(known.contains(&entry) || entry.starts_with("lib"), format!("/{entry} is there"))?;
+        let allowed = ["bin", "sbin", "usr", "etc", "dev", "proc", "run", "tmp", "mnt"];
+        expect(allowed.contains(&entry) || entry.starts_with("lib"), format!("/{entry} is there"))?;
     }
     let rest: Vec<&str> = lines.collect();
     expect(rest == ["fresh", "etc", "own processes"], format!("{record:?} {out}"))?;
-    let mut launch = ground.command("u", "true");
+    let mut launch = fixture.command("u", "true");
     launch.sandbox = "/usr/share".into();
-    let refused = ground.block(ground.runtime.create(launch))?;
-    expect(refused.is_err(), "a data directory that tasks can read is refused")
+    let result = fixture.block(fixture.runtime.create(launch))?;
+    expect(result.is_err(), "a data directory that tasks can read is refused")
 }
 
-fn an_absent_volume_is_named(ground: Fixture) -> Outcome {
-    let mut launch = ground.command("t", "true");
+fn an_absent_volume_is_named(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.command("t", "true");
     launch.assignment.spec.volumes = vec![Volume::Host {
         container_path: "/data".into(),
         host_path: "/nonexistent/data".into(),
         mode: VolumeMode::ReadOnly,
     }];
-    match ground.block(ground.runtime.create(launch))? {
+    match fixture.block(fixture.runtime.create(launch))? {
         Ok(_) => Err("it was created".into()),
         Err(error) => expect(error.to_string().contains("/nonexistent/data"), error.to_string()),
     }
 }
 
-fn command_tasks_take_host_users(ground: Fixture) -> Outcome {
-    let mut launch = ground.command("t", "id -un; pwd; touch mine && echo mine");
+fn command_tasks_take_host_users(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.command("t", "id -un; pwd; touch mine && echo mine");
     launch.assignment.spec.user = Some("nobody".into());
-    ground.run(launch)?;
-    let out = ground.log("t", "stdout");
+    fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
     expect(
         out == "nobody\n/mnt/mesos/sandbox\nmine\n",
-        format!("{out}{}", ground.log("t", "stderr")),
+        format!("{out}{}", fixture.log("t", "stderr")),
     )
 }
 
-fn devices_are_out_of_reach(ground: Fixture) -> Outcome {
+fn devices_are_out_of_reach(fixture: Fixture) -> Outcome {
     // 254:0 and 8:0 are disks, 4:0 a console, 1:1 memory; 1:3 is /dev/null, refused as a node.
     let line = "for d in 'b 254 0' 'b 8 0' 'c 4 0' 'c 1 1' 'c 1 3' 'c 10 200'; do \
                 for dir in /tmp /dev /mnt/mesos/sandbox; do \
@@ -139,34 +139,34 @@ fn devices_are_out_of_reach(ground: Fixture) -> Outcome {
                 ls /dev | sort | tr '\\n' ' '; echo x > /dev/null && echo null works";
     let sorted =
         "core fd full kcore mqueue null ptmx pts random shm stderr stdin stdout tty urandom zero";
-    for (id, launch) in [("t", ground.command("t", line)), ("u", ground.image("u", shell(line))?)] {
-        let launch_log = ground.run(launch)?;
-        let out = ground.log(id, "stdout");
-        let known = |w: &str| sorted.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
-        let odd: Vec<&str> = out.split_whitespace().filter(|w| !known(w)).collect();
+    for (id, launch) in [("t", fixture.command("t", line)), ("u", fixture.image("u", shell(line))?)] {
+        let launch_log = fixture.run(launch)?;
+        let out = fixture.log(id, "stdout");
+        let is_expected = |w: &str| sorted.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
+        let odd: Vec<&str> = out.split_whitespace().filter(|w| !is_expected(w)).collect();
         let stranger = odd.iter().any(|w| !["sort:", "tr:"].contains(w));
         expect(!out.contains("MADE") && !stranger, format!("{id} {launch_log:?} {out}"))?;
         expect(out.contains("null works"), out)?;
     }
     // A device node that another program created in a writable place cannot be opened.
-    let launch = ground.command("v", "cat node > /dev/null 2>&1 && echo OPENED; echo done");
+    let launch = fixture.command("v", "cat node > /dev/null 2>&1 && echo OPENED; echo done");
     let node = launch.sandbox.join("node");
     let mode = nix::sys::stat::Mode::from_bits_truncate(0o666);
     let zero = nix::sys::stat::makedev(1, 5);
     nix::sys::stat::mknod(&node, nix::sys::stat::SFlag::S_IFCHR, mode, zero).map_err(text)?;
-    ground.run(launch)?;
-    expect(ground.log("v", "stdout") == "done\n", ground.log("v", "stdout"))
+    fixture.run(launch)?;
+    expect(fixture.log("v", "stdout") == "done\n", fixture.log("v", "stdout"))
 }
 
-fn seccomp_confines(ground: Fixture) -> Outcome {
+fn seccomp_confines(fixture: Fixture) -> Outcome {
     // perl, which every Debian has, makes system calls by number; busybox covers mount.
     let line = "mount -t tmpfs none /tmp 2>/dev/null && echo MOUNTED; \
                 unshare -m true 2>/dev/null && echo UNSHARED; \
                 unshare -U true 2>/dev/null && echo USERNS; \
                 grep -E '^Seccomp:' /proc/self/status; echo done";
-    let launch = ground.image("t", shell(line))?;
-    ground.run(launch)?;
-    let out = ground.log("t", "stdout");
+    let launch = fixture.image("t", shell(line))?;
+    fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
     expect(out == "Seccomp:\t2\ndone\n", out)?;
     if !cfg!(target_arch = "x86_64") || !std::path::Path::new("/usr/bin/perl").exists() {
         return Ok(());
@@ -175,24 +175,24 @@ fn seccomp_confines(ground: Fixture) -> Outcome {
     let perl = "perl -e 'for my $c ([250,0],[321,0],[135,0x40000],[435,0],[39,0]) { \
                 my $r = syscall($c->[0], $c->[1], 0, 0); print $c->[0], \" \", \
                 $r < 0 ? $!+0 : \"ok\", \"\\n\"; }'";
-    let launch = ground.command("u", perl);
-    ground.run(launch)?;
-    let out = ground.log("u", "stdout");
+    let launch = fixture.command("u", perl);
+    fixture.run(launch)?;
+    let out = fixture.log("u", "stdout");
     let want = "250 1\n321 1\n135 38\n435 38\n39 ok\n";
-    expect(out == want, format!("{out}{}", ground.log("u", "stderr")))
+    expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))
 }
 
-fn own_network(ground: Fixture) -> Outcome {
+fn own_network(fixture: Fixture) -> Outcome {
     let line = "ls /sys/class/net; cat /proc/net/dev | grep -c :";
-    let mut launch = ground.image("t", shell(line))?;
+    let mut launch = fixture.image("t", shell(line))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
-    ground.run(launch)?;
-    let out = ground.log("t", "stdout");
-    expect(out.starts_with("lo\n"), format!("{out}{}", ground.log("t", "stderr")))
+    fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
+    expect(out.starts_with("lo\n"), format!("{out}{}", fixture.log("t", "stderr")))
 }
 
-fn host_volumes_follow_their_mode(ground: Fixture) -> Outcome {
-    let shared = ground.dir.path().join("shared");
+fn host_volumes_follow_their_mode(fixture: Fixture) -> Outcome {
+    let shared = fixture.dir.path().join("shared");
     fs::create_dir(&shared).map_err(text)?;
     fs::write(shared.join("file"), "from the host\n").map_err(text)?;
     let volume = |container_path: &str, mode| Volume::Host {
@@ -201,16 +201,16 @@ fn host_volumes_follow_their_mode(ground: Fixture) -> Outcome {
         mode,
     };
     let line = "cat /ro/file; touch /ro/x 2>/dev/null && echo WRITTEN; touch /rw/y && echo rw";
-    let mut launch = ground.image("t", shell(line))?;
+    let mut launch = fixture.image("t", shell(line))?;
     launch.assignment.spec.volumes =
         vec![volume("/ro", VolumeMode::ReadOnly), volume("/rw", VolumeMode::ReadWrite)];
-    let mut refused = launch.clone();
-    ground.run(launch)?;
-    let out = ground.log("t", "stdout");
-    expect(out == "from the host\nrw\n", format!("{out}{}", ground.log("t", "stderr")))?;
-    refused.allow_host_volumes = false;
-    let refused = ground.block(ground.runtime.create(refused))?;
-    let message = refused.err().map(text).unwrap_or_default();
+    let mut forbidden = launch.clone();
+    fixture.run(launch)?;
+    let out = fixture.log("t", "stdout");
+    expect(out == "from the host\nrw\n", format!("{out}{}", fixture.log("t", "stderr")))?;
+    forbidden.allow_host_volumes = false;
+    let forbidden = fixture.block(fixture.runtime.create(forbidden))?;
+    let message = forbidden.err().map(text).unwrap_or_default();
     expect(message.contains("--allow-host-volumes"), message)
 }
 
@@ -219,17 +219,17 @@ fn request(command: &[&str], tty: bool) -> ExecRequest {
     ExecRequest { command, tty, rows: 33, columns: 77 }
 }
 
-fn exec_sees_the_inside(ground: Fixture) -> Outcome {
-    let mut launch = ground.image("t", shell("echo up; sleep 1000; true"))?;
+fn exec_sees_the_inside(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.image("t", shell("echo up; sleep 1000; true"))?;
     launch.assignment.spec.user = Some("web".into());
-    let mut handle = ground.start(launch)?;
-    ground.wait_log("t", "up")?;
+    let mut handle = fixture.start(launch)?;
+    fixture.wait_log("t", "up")?;
     let line = "id -u; id -G; echo $GREETING $PWD; cat; \
                 grep -E '^(Seccomp|NoNewPrivs|CapEff|CapBnd):' /proc/self/status; \
                 cat /proc/1/comm; mount -t tmpfs none /tmp 2>/dev/null; exit 42";
-    let (code, out, err) = ground.block(async {
+    let (code, out, err) = fixture.block(async {
         let mut session =
-            ground.runtime.exec("t", request(&["sh", "-c", line], false)).await.map_err(text)?;
+            fixture.runtime.exec("t", request(&["sh", "-c", line], false)).await.map_err(text)?;
         let Some(ExecStreams::Pipes { mut stdin, mut stdout, mut stderr }) = session.take_streams()
         else {
             return Err("pipes".to_string());
@@ -246,9 +246,9 @@ fn exec_sees_the_inside(ground: Fixture) -> Outcome {
     let sorted_groups = out.replace("29 34", "34 29");
     expect(code == 42 && sorted_groups == want, format!("{code} {out} {err:?}"))?;
 
-    let missing = ground.block(async {
+    let missing = fixture.block(async {
         let mut session =
-            ground.runtime.exec("t", request(&["absent"], false)).await.map_err(text)?;
+            fixture.runtime.exec("t", request(&["absent"], false)).await.map_err(text)?;
         let Some(ExecStreams::Pipes { mut stderr, .. }) = session.take_streams() else {
             return Err("pipes".to_string());
         };
@@ -257,20 +257,20 @@ fn exec_sees_the_inside(ground: Fixture) -> Outcome {
         Ok((code, String::from_utf8_lossy(&err).into_owned()))
     })??;
     expect(missing.0 == 127 && missing.1.contains("absent"), format!("{missing:?}"))?;
-    let nobody = ground.block(ground.runtime.exec("nope", request(&["sh"], false)))?;
-    expect(nobody.is_err(), "no such task")?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    let unknown_task = fixture.block(fixture.runtime.exec("nope", request(&["sh"], false)))?;
+    expect(unknown_task.is_err(), "no such task")?;
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
-fn exec_on_a_terminal(ground: Fixture) -> Outcome {
-    let mut handle = ground.start(ground.image("t", shell("echo up; sleep 1000; true"))?)?;
-    ground.wait_log("t", "up")?;
-    let (code, out) = ground.block(async {
+fn exec_on_a_terminal(fixture: Fixture) -> Outcome {
+    let mut handle = fixture.start(fixture.image("t", shell("echo up; sleep 1000; true"))?)?;
+    fixture.wait_log("t", "up")?;
+    let (code, out) = fixture.block(async {
         let line = "tty; stty size; echo $TERM; read x; echo got $x; stty size; exit 3";
         let mut session =
-            ground.runtime.exec("t", request(&["sh", "-c", line], true)).await.map_err(text)?;
+            fixture.runtime.exec("t", request(&["sh", "-c", line], true)).await.map_err(text)?;
         let Some(ExecStreams::Terminal(mut terminal)) = session.take_streams() else {
             return Err("a terminal".to_string());
         };
@@ -282,16 +282,16 @@ fn exec_on_a_terminal(ground: Fixture) -> Outcome {
     })??;
     let good = out.contains("/dev/pts/0") && out.contains("44 88") && out.contains("got word");
     expect(code == 3 && good && out.contains("xterm"), format!("{code} {out}"))?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
-fn a_task_with_a_terminal(ground: Fixture) -> Outcome {
-    let mut launch = ground.image("t", shell("tty; echo out; echo err >&2; exit 6"))?;
+fn a_task_with_a_terminal(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.image("t", shell("tty; echo out; echo err >&2; exit 6"))?;
     launch.assignment.spec.tty = true;
-    let record = ground.run(launch)?;
-    let out = ground.log("t", "stdout").replace('\r', "");
+    let record = fixture.run(launch)?;
+    let out = fixture.log("t", "stdout").replace('\r', "");
     expect(record.code == 6, format!("{record:?} {out}"))?;
     expect(out == "/dev/console\nout\nerr\n" || out == "/dev/pts/0\nout\nerr\n", out)
 }

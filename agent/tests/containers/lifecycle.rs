@@ -20,162 +20,162 @@ pub const CASES: &[Case] = &[
     Case { name: "long_task_ids", run: long_task_ids },
 ];
 
-fn exit_codes_and_output(ground: Fixture) -> Outcome {
+fn exit_codes_and_output(fixture: Fixture) -> Outcome {
     let line = "echo $GREETING from $PWD; echo oops >&2; exit 7";
-    let record = ground.run(ground.command("t", line))?;
+    let record = fixture.run(fixture.command("t", line))?;
     expect(record.code == 7 && !record.oom && !record.stopped, format!("{record:?}"))?;
     expect(record.failure.is_none(), format!("{record:?}"))?;
-    let out = ground.log("t", "stdout");
+    let out = fixture.log("t", "stdout");
     expect(out == "hello from /mnt/mesos/sandbox\n", out)?;
-    expect(ground.log("t", "stderr") == "oops\n", "stderr")?;
+    expect(fixture.log("t", "stderr") == "oops\n", "stderr")?;
     // The init of a pid namespace ignores signals from itself, unlike its children.
     let record =
-        ground.run(ground.command("u", "kill -SEGV $$; sh -c 'kill -SEGV $$'; exit $?"))?;
+        fixture.run(fixture.command("u", "kill -SEGV $$; sh -c 'kill -SEGV $$'; exit $?"))?;
     expect(record.code == 139, format!("{record:?}"))?;
-    expect(ground.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
+    expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
 }
 
-fn creation_fails_cleanly(ground: Fixture) -> Outcome {
+fn creation_fails_cleanly(fixture: Fixture) -> Outcome {
     let args = TaskCommand::Args(vec!["no-such-program".into()]);
-    let launch = ground.image("t", args)?;
-    let failed = ground.block(ground.runtime.create(launch))?;
+    let launch = fixture.image("t", args)?;
+    let failed = fixture.block(fixture.runtime.create(launch))?;
     let Err(RuntimeError::NotCreated(reason)) = failed else { return Err(format!("{failed:?}")) };
     expect(reason.contains("no-such-program"), reason)?;
-    let mut launch = ground.image("u", TaskCommand::Args(vec!["true".into()]))?;
+    let mut launch = fixture.image("u", TaskCommand::Args(vec!["true".into()]))?;
     launch.assignment.spec.user = Some("nobody-here".into());
-    let failed = ground.block(ground.runtime.create(launch))?;
+    let failed = fixture.block(fixture.runtime.create(launch))?;
     let Err(RuntimeError::NotCreated(reason)) = failed else { return Err(format!("{failed:?}")) };
     expect(reason.contains("nobody-here"), reason)?;
-    expect(ground.runtime.list().map_err(text)?.is_empty(), "run directories are gone")
+    expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")
 }
 
-fn stop_kills_an_init_that_ignores(ground: Fixture) -> Outcome {
-    let mut handle = ground.start(ground.command("t", "sleep 1000; true"))?;
+fn stop_kills_an_init_that_ignores(fixture: Fixture) -> Outcome {
+    let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     let before = std::time::Instant::now();
-    ground.block(handle.stop(600_000))?.map_err(text)?;
-    let record = ground.exited(&mut handle)?;
+    fixture.block(handle.stop(600_000))?.map_err(text)?;
+    let record = fixture.exited(&mut handle)?;
     expect(record.stopped && record.code == 137, format!("{record:?}"))?;
     expect(before.elapsed() < Duration::from_secs(120), "the grace was not waited for")?;
-    ground.clean("t")
+    fixture.clean("t")
 }
 
-fn stop_lets_a_handler_finish(ground: Fixture) -> Outcome {
+fn stop_lets_a_handler_finish(fixture: Fixture) -> Outcome {
     let line = "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.05; done";
     for (id, launch) in [
-        ("t", ground.command("t", line)),
-        ("u", ground.image("u", TaskCommand::Shell(line.into()))?),
+        ("t", fixture.command("t", line)),
+        ("u", fixture.image("u", TaskCommand::Shell(line.into()))?),
     ] {
-        let mut handle = ground.start(launch)?;
-        ground.wait_log(id, "ready")?;
-        ground.block(handle.stop(20_000))?.map_err(text)?;
-        let record = ground.exited(&mut handle)?;
+        let mut handle = fixture.start(launch)?;
+        fixture.wait_log(id, "ready")?;
+        fixture.block(handle.stop(20_000))?.map_err(text)?;
+        let record = fixture.exited(&mut handle)?;
         expect(record.stopped && record.code == 3, format!("{id} {record:?}"))?;
-        expect(ground.log(id, "stdout").contains("bye"), "the handler ran")?;
-        ground.clean(id)?;
+        expect(fixture.log(id, "stdout").contains("bye"), "the handler ran")?;
+        fixture.clean(id)?;
     }
     Ok(())
 }
 
-fn stop_ends_the_grace(ground: Fixture) -> Outcome {
+fn stop_ends_the_grace(fixture: Fixture) -> Outcome {
     let line = "trap 'echo no' TERM; echo ready; while :; do sleep 0.05; done";
-    let mut handle = ground.start(ground.command("t", line))?;
-    ground.wait_log("t", "ready")?;
-    ground.block(handle.stop(600_000))?.map_err(text)?;
-    ground.wait_log("t", "no")?;
+    let mut handle = fixture.start(fixture.command("t", line))?;
+    fixture.wait_log("t", "ready")?;
+    fixture.block(handle.stop(600_000))?.map_err(text)?;
+    fixture.wait_log("t", "no")?;
     until("the stopping phase", || handle.phase() == Some(Phase::Stopping))?;
     // A shorter grace period replaces a longer one.
-    ground.block(handle.stop(50))?.map_err(text)?;
-    let record = ground.exited(&mut handle)?;
+    fixture.block(handle.stop(50))?.map_err(text)?;
+    let record = fixture.exited(&mut handle)?;
     expect(record.stopped && record.code == 137, format!("{record:?}"))?;
-    ground.clean("t")
+    fixture.clean("t")
 }
 
-fn stop_reaches_every_process(ground: Fixture) -> Outcome {
+fn stop_reaches_every_process(fixture: Fixture) -> Outcome {
     // Init does not handle SIGTERM. Its child does, and gets the grace period.
     let child = "trap \"echo child ends; exit 0\" TERM; echo ready; while :; do sleep 0.05; done";
     let line = format!("sh -c '{child}' & wait; sleep 1000; true");
-    let mut handle = ground.start(ground.command("t", &line))?;
-    ground.wait_log("t", "ready")?;
-    ground.block(handle.stop(20_000))?.map_err(text)?;
-    let record = ground.exited(&mut handle)?;
+    let mut handle = fixture.start(fixture.command("t", &line))?;
+    fixture.wait_log("t", "ready")?;
+    fixture.block(handle.stop(20_000))?.map_err(text)?;
+    let record = fixture.exited(&mut handle)?;
     expect(record.stopped, format!("{record:?}"))?;
-    expect(ground.log("t", "stdout").contains("child ends"), "the child had its grace")?;
-    ground.clean("t")
+    expect(fixture.log("t", "stdout").contains("child ends"), "the child had its grace")?;
+    fixture.clean("t")
 }
 
-fn stop_before_start(ground: Fixture) -> Outcome {
-    let launch = ground.command("t", "echo ran");
-    let mut handle = ground.block(ground.runtime.create(launch))?.map_err(text)?;
+fn stop_before_start(fixture: Fixture) -> Outcome {
+    let launch = fixture.command("t", "echo ran");
+    let mut handle = fixture.block(fixture.runtime.create(launch))?.map_err(text)?;
     expect(handle.phase() == Some(Phase::Created), "created")?;
-    ground.block(handle.stop(20_000))?.map_err(text)?;
-    let record = ground.exited(&mut handle)?;
-    expect(record.stopped && ground.log("t", "stdout").is_empty(), format!("{record:?}"))?;
-    ground.clean("t")
+    fixture.block(handle.stop(20_000))?.map_err(text)?;
+    let record = fixture.exited(&mut handle)?;
+    expect(record.stopped && fixture.log("t", "stdout").is_empty(), format!("{record:?}"))?;
+    fixture.clean("t")
 }
 
-fn executor_death_takes_the_container(ground: Fixture) -> Outcome {
-    let image = ground.image("u", TaskCommand::Shell("echo up; sleep 1000 & wait".into()))?;
-    for (id, launch) in [("t", ground.command("t", "echo up; sleep 1000; true")), ("u", image)] {
-        let handle = ground.start(launch)?;
-        ground.wait_log(id, "up")?;
+fn executor_death_takes_the_container(fixture: Fixture) -> Outcome {
+    let image = fixture.image("u", TaskCommand::Shell("echo up; sleep 1000 & wait".into()))?;
+    for (id, launch) in [("t", fixture.command("t", "echo up; sleep 1000; true")), ("u", image)] {
+        let handle = fixture.start(launch)?;
+        fixture.wait_log(id, "up")?;
         let init = handle.init();
-        process::kill(ground.executor_of(id)?).map_err(text)?;
-        let ended = ground.block(handle.wait())?;
-        expect(ended.is_none(), format!("{ended:?}"))?;
+        process::kill(fixture.executor_of(id)?).map_err(text)?;
+        let exit = fixture.block(handle.wait())?;
+        expect(exit.is_none(), format!("{exit:?}"))?;
         wait_dead(init)?;
-        let adopted = ground.block(ground.runtime.adopt(id))?.map_err(text)?;
+        let adopted = fixture.block(fixture.runtime.adopt(id))?.map_err(text)?;
         expect(matches!(adopted, Adopted::Dead), format!("{adopted:?}"))?;
-        ground.clean(id)?;
+        fixture.clean(id)?;
     }
-    expect(ground.runtime.list().map_err(text)?.is_empty(), "run directories are gone")?;
-    let work = ground.dir.path().join("work");
+    expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")?;
+    let work = fixture.dir.path().join("work");
     let left = std::fs::read_dir(work).map_err(text)?.count();
     expect(left == 0, format!("{left} overlay directories are left"))
 }
 
-fn container_death_is_an_exit(ground: Fixture) -> Outcome {
-    let mut handle = ground.start(ground.command("t", "sleep 1000; true"))?;
+fn container_death_is_an_exit(fixture: Fixture) -> Outcome {
+    let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     process::kill(handle.init()).map_err(text)?;
-    let record = ground.exited(&mut handle)?;
+    let record = fixture.exited(&mut handle)?;
     expect(record.code == 137 && !record.stopped && !record.oom, format!("{record:?}"))?;
-    ground.clean("t")
+    fixture.clean("t")
 }
 
-fn a_new_agent_adopts(ground: Fixture) -> Outcome {
+fn a_new_agent_adopts(fixture: Fixture) -> Outcome {
     let line = "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done";
-    let first = ground.start(ground.command("t", line))?;
-    ground.wait_log("t", "up")?;
+    let first = fixture.start(fixture.command("t", line))?;
+    fixture.wait_log("t", "up")?;
     let init = first.init();
     drop(first);
-    let agent = ground.restart()?;
+    let agent = fixture.restart()?;
     let ids = agent.list().map_err(text)?;
     expect(ids == ["t"], format!("{ids:?}"))?;
-    let adopted = ground.block(agent.adopt("t"))?.map_err(text)?;
+    let adopted = fixture.block(agent.adopt("t"))?.map_err(text)?;
     let Adopted::Live(mut handle) = adopted else { return Err(format!("{adopted:?}")) };
     expect(handle.init() == init && handle.phase() == Some(Phase::Running), "the same init runs")?;
-    ground.block(handle.stop(20_000))?.map_err(text)?;
-    expect(ground.exited(&mut handle)?.code == 5, "its code")?;
+    fixture.block(handle.stop(20_000))?.map_err(text)?;
+    expect(fixture.exited(&mut handle)?.code == 5, "its code")?;
 
     // The exit record is on disk even if no agent was running.
-    let second = ground.restart()?;
-    let adopted = ground.block(second.adopt("t"))?.map_err(text)?;
+    let second = fixture.restart()?;
+    let adopted = fixture.block(second.adopt("t"))?.map_err(text)?;
     let Adopted::Ended(record) = adopted else { return Err(format!("{adopted:?}")) };
     expect(record.code == 5 && record.stopped, format!("{record:?}"))?;
-    let executor = ground.executor_of("t")?;
+    let executor = fixture.executor_of("t")?;
     wait_dead(executor)?;
-    ground.clean("t")?;
-    let never = ground.block(second.adopt("never"))?.map_err(text)?;
+    fixture.clean("t")?;
+    let never = fixture.block(second.adopt("never"))?.map_err(text)?;
     expect(matches!(never, Adopted::Dead), format!("{never:?}"))
 }
 
-fn long_task_ids(ground: Fixture) -> Outcome {
+fn long_task_ids(fixture: Fixture) -> Outcome {
     let id = format!("{}.instance-1._app.1", "long_name_".repeat(40));
-    let mut launch = ground.command("t", "echo ok");
+    let mut launch = fixture.command("t", "echo ok");
     launch.assignment.task_id.0 = id.clone();
-    let mut handle = ground.start(launch)?;
-    let ids = ground.runtime.list().map_err(text)?;
+    let mut handle = fixture.start(launch)?;
+    let ids = fixture.runtime.list().map_err(text)?;
     expect(ids == [id.clone()], format!("{ids:?}"))?;
-    ground.exited(&mut handle)?;
-    ground.clean(&id)?;
-    until("an empty list", || ground.runtime.list().is_ok_and(|l| l.is_empty()))
+    fixture.exited(&mut handle)?;
+    fixture.clean(&id)?;
+    until("an empty list", || fixture.runtime.list().is_ok_and(|l| l.is_empty()))
 }

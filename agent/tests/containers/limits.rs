@@ -20,15 +20,15 @@ pub const CASES: &[Case] = &[
 ];
 
 fn cgroup_file(
-    ground: &Fixture,
+    fixture: &Fixture,
     id: &str,
     controller: &str,
     v1: &str,
     v2: &str,
 ) -> Outcome<String> {
-    let path = ground.runtime.cgroup_of(id).map_err(text)?;
+    let path = fixture.runtime.cgroup_of(id).map_err(text)?;
     let path = path.trim_start_matches('/');
-    let hierarchies = ground.runtime.hierarchies();
+    let hierarchies = fixture.runtime.hierarchies();
     let file = match (hierarchies.is_unified(), &hierarchies.unified) {
         (true, Some(mount)) => mount.join(path).join(v2),
         _ => hierarchies.v1_mount(controller).ok_or("no controller")?.join(path).join(v1),
@@ -38,86 +38,86 @@ fn cgroup_file(
         .map_err(|e| format!("{}: {e}", file.display()))
 }
 
-fn two_mib_are_enough_for_hello(ground: Fixture) -> Outcome {
-    if !ground.runtime.limits_memory() {
+fn two_mib_are_enough_for_hello(fixture: Fixture) -> Outcome {
+    if !fixture.runtime.limits_memory() {
         return Err("this host has no memory cgroup, so limits cannot be tested".into());
     }
     for mib in [2, 1] {
         let id = format!("t{mib}");
-        let mut launch = ground.command(&id, "echo hello world; sleep 0.1; cat");
+        let mut launch = fixture.command(&id, "echo hello world; sleep 0.1; cat");
         launch.assignment.spec.mem_limit_bytes = Some(mib * MIB);
-        let mut handle = ground.start(launch)?;
+        let mut handle = fixture.start(launch)?;
         let file = ["memory.limit_in_bytes", "memory.max"];
-        let limit = cgroup_file(&ground, &id, "memory", file[0], file[1]);
+        let limit = cgroup_file(&fixture, &id, "memory", file[0], file[1]);
         // If the task has already exited, its cgroup is gone.
         if let Ok(limit) = limit {
             expect(limit == (mib * MIB).to_string(), format!("limit {limit}"))?;
         }
-        let record = ground.exited(&mut handle)?;
+        let record = fixture.exited(&mut handle)?;
         expect(record.code == 0 && !record.oom, format!("{mib} MiB: {record:?}"))?;
-        expect(ground.log(&id, "stdout") == "hello world\n", "output")?;
-        ground.clean(&id)?;
+        expect(fixture.log(&id, "stdout") == "hello world\n", "output")?;
+        fixture.clean(&id)?;
     }
     Ok(())
 }
 
-fn out_of_memory_is_named(ground: Fixture) -> Outcome {
+fn out_of_memory_is_named(fixture: Fixture) -> Outcome {
     let line = "x=$(head -c 100000000 /dev/zero | tr '\\0' x); echo survived";
-    let mut launch = ground.command("t", line);
+    let mut launch = fixture.command("t", line);
     launch.assignment.spec.mem_limit_bytes = Some(16 * MIB);
-    let record = ground.run(launch)?;
+    let record = fixture.run(launch)?;
     expect(record.oom && record.code != 0, format!("{record:?}"))?;
     expect(!record.stopped && record.failure.is_none(), format!("{record:?}"))
 }
 
-fn processes_are_limited(ground: Fixture) -> Outcome {
-    let mut launch = ground.image(
+fn processes_are_limited(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.image(
         "t",
         TaskCommand::Shell("for i in 1 2 3 4 5 6 7 8 9; do sleep 1000 & done; echo all".into()),
     )?;
     let image = launch.assignment.spec.image.as_mut().ok_or("an image task")?;
     image.parameters.push(("pids-limit".into(), "5".into()));
-    let record = ground.run(launch)?;
-    expect(record.code != 0 && !ground.log("t", "stdout").contains("all"), format!("{record:?}"))?;
-    expect(ground.log("t", "stderr").contains("fork"), ground.log("t", "stderr"))?;
-    let mut handle = ground.start(ground.command("u", "sleep 1000; true"))?;
-    let limit = cgroup_file(&ground, "u", "pids", "pids.max", "pids.max")?;
+    let record = fixture.run(launch)?;
+    expect(record.code != 0 && !fixture.log("t", "stdout").contains("all"), format!("{record:?}"))?;
+    expect(fixture.log("t", "stderr").contains("fork"), fixture.log("t", "stderr"))?;
+    let mut handle = fixture.start(fixture.command("u", "sleep 1000; true"))?;
+    let limit = cgroup_file(&fixture, "u", "pids", "pids.max", "pids.max")?;
     expect(limit == "2048", limit)?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("u")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("u")
 }
 
-fn cpu_is_limited_after_the_start(ground: Fixture) -> Outcome {
-    let mut launch = ground.command("t", "sleep 1000; true");
+fn cpu_is_limited_after_the_start(fixture: Fixture) -> Outcome {
+    let mut launch = fixture.command("t", "sleep 1000; true");
     launch.assignment.spec.cpu_limit_milli = Some(500);
     launch.assignment.spec.resources.cpus_milli = 250;
-    let mut handle = ground.block(ground.runtime.create(launch))?.map_err(text)?;
-    let quota = |ground: &Fixture| cgroup_file(ground, "t", "cpu", "cpu.cfs_quota_us", "cpu.max");
-    let before = quota(&ground)?;
+    let mut handle = fixture.block(fixture.runtime.create(launch))?.map_err(text)?;
+    let quota = |fixture: &Fixture| cgroup_file(fixture, "t", "cpu", "cpu.cfs_quota_us", "cpu.max");
+    let before = quota(&fixture)?;
     expect(before == "-1" || before.starts_with("max"), before)?;
-    let shares = cgroup_file(&ground, "t", "cpu", "cpu.shares", "cpu.weight")?;
-    match ground.runtime.hierarchies().is_unified() {
+    let shares = cgroup_file(&fixture, "t", "cpu", "cpu.shares", "cpu.weight")?;
+    match fixture.runtime.hierarchies().is_unified() {
         // The exact weight differs between runtimes; it must be below the default.
         true => expect(shares.parse().is_ok_and(|weight| (1..100).contains(&weight)), shares)?,
         false => expect(shares == "256", shares)?,
     }
-    ground.block(handle.start())?.map_err(text)?;
-    let after = quota(&ground)?;
+    fixture.block(handle.start())?.map_err(text)?;
+    let after = quota(&fixture)?;
     expect(after == "50000" || after == "50000 100000", after)?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
 /// All limits of a running container can be raised, lowered and removed; its processes continue.
-fn limits_change(ground: Fixture) -> Outcome {
-    let launch = ground.command("t", "sleep 1000; true");
+fn limits_change(fixture: Fixture) -> Outcome {
+    let launch = fixture.command("t", "sleep 1000; true");
     let mut spec = launch.assignment.spec.clone();
-    let mut handle = ground.start(launch)?;
+    let mut handle = fixture.start(launch)?;
     let init = handle.init();
-    let unified = ground.runtime.hierarchies().is_unified();
-    let file = |controller, v1, v2| cgroup_file(&ground, "t", controller, v1, v2);
+    let unified = fixture.runtime.hierarchies().is_unified();
+    let file = |controller, v1, v2| cgroup_file(&fixture, "t", controller, v1, v2);
     let (half, none) = match unified {
         true => ("50000 100000", "max 100000"),
         false => ("50000", "-1"),
@@ -140,7 +140,7 @@ fn limits_change(ground: Fixture) -> Outcome {
         spec.cpu_limit_milli = ceiling;
         // Twice: setting limits that are set already must work.
         for _ in 0..2 {
-            ground.block(ground.runtime.resize("t", &spec))?.map_err(text)?;
+            fixture.block(fixture.runtime.resize("t", &spec))?.map_err(text)?;
         }
         let memory = file("memory", "memory.limit_in_bytes", "memory.max")?;
         match mib {
@@ -159,46 +159,46 @@ fn limits_change(ground: Fixture) -> Outcome {
         }
     }
     expect(handle.init() == init && handle.phase().is_some(), "the same process")?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
 /// A limit below the current usage is rejected, and the process keeps running with the old limit.
-fn memory_in_use(ground: Fixture) -> Outcome {
+fn memory_in_use(fixture: Fixture) -> Outcome {
     let line = "x=$(head -c 16000000 /dev/zero | tr '\\0' x); echo full; sleep 1000; echo ${#x}";
-    let launch = ground.command("t", line);
+    let launch = fixture.command("t", line);
     let mut spec = launch.assignment.spec.clone();
-    let mut handle = ground.start(launch)?;
-    ground.wait_log("t", "full")?;
+    let mut handle = fixture.start(launch)?;
+    fixture.wait_log("t", "full")?;
     spec.mem_limit_bytes = Some(4 * MIB);
-    let refused = ground.block(ground.runtime.resize("t", &spec))?;
-    let told = match refused {
+    let result = fixture.block(fixture.runtime.resize("t", &spec))?;
+    let message = match result {
         Ok(()) => return Err("the limit was accepted".into()),
         Err(error) => std::error::Error::source(&error).map(ToString::to_string),
     };
-    let named = |told: &String| told.contains("in use") && told.contains("4096 KiB");
-    expect(told.as_ref().is_some_and(named), format!("{told:?}"))?;
-    let limit = cgroup_file(&ground, "t", "memory", "memory.limit_in_bytes", "memory.max")?;
+    let is_expected = |message: &String| message.contains("in use") && message.contains("4096 KiB");
+    expect(message.as_ref().is_some_and(is_expected), format!("{message:?}"))?;
+    let limit = cgroup_file(&fixture, "t", "memory", "memory.limit_in_bytes", "memory.max")?;
     expect(limit == (64 * MIB).to_string(), limit)?;
-    if ground.runtime.hierarchies().is_unified() {
-        let high = cgroup_file(&ground, "t", "memory", "", "memory.high")?;
+    if fixture.runtime.hierarchies().is_unified() {
+        let high = cgroup_file(&fixture, "t", "memory", "", "memory.high")?;
         expect(high == "max", high)?;
     }
     expect(handle.phase().is_some(), "it runs")?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
-fn swap_is_no_way_out(ground: Fixture) -> Outcome {
-    let hierarchies = ground.runtime.hierarchies();
+fn swap_is_no_way_out(fixture: Fixture) -> Outcome {
+    let hierarchies = fixture.runtime.hierarchies();
     let counted_v1 = hierarchies
         .v1_mount("memory")
         .is_some_and(|mount| mount.join("memory.memsw.limit_in_bytes").exists());
-    let mut handle = ground.start(ground.command("t", "sleep 1000; true"))?;
+    let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     let files = ("memory.memsw.limit_in_bytes", "memory.swap.max");
-    let limit = || cgroup_file(&ground, "t", "memory", files.0, files.1);
+    let limit = || cgroup_file(&fixture, "t", "memory", files.0, files.1);
     match (hierarchies.is_unified(), counted_v1) {
         (true, _) => {
             let swap = limit()?;
@@ -211,86 +211,86 @@ fn swap_is_no_way_out(ground: Fixture) -> Outcome {
         }
         (false, false) => println!("    this kernel does not account swap"),
     }
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }
 
 /// Limits are enforced again after the parent cgroup was removed while the agent ran.
-fn a_removed_parent_is_made_anew(ground: Fixture) -> Outcome {
+fn a_removed_parent_is_made_anew(fixture: Fixture) -> Outcome {
     for id in ["t", "u"] {
-        let parent = ground.runtime.hierarchies().task(&ground.parent);
+        let parent = fixture.runtime.hierarchies().task(&fixture.parent);
         parent.remove().map_err(text)?;
-        let mut handle = ground.start(ground.command(id, "sleep 1000; true"))?;
+        let mut handle = fixture.start(fixture.command(id, "sleep 1000; true"))?;
         let files = ["memory.limit_in_bytes", "memory.max"];
-        let limit = cgroup_file(&ground, id, "memory", files[0], files[1])?;
+        let limit = cgroup_file(&fixture, id, "memory", files[0], files[1])?;
         expect(limit == (64 * MIB).to_string(), limit)?;
-        ground.block(handle.stop(0))?.map_err(text)?;
-        ground.exited(&mut handle)?;
-        ground.clean(id)?;
+        fixture.block(handle.stop(0))?.map_err(text)?;
+        fixture.exited(&mut handle)?;
+        fixture.clean(id)?;
     }
     Ok(())
 }
 
 /// On cgroup v2, a cgroup that contains processes cannot enable controllers for its children, so
 /// tasks run without limits.
-fn undelegated_controllers(ground: Fixture) -> Outcome {
-    let Some(mount) = ground.runtime.hierarchies().unified.clone() else { return Ok(()) };
-    let is_unified = ground.runtime.hierarchies().is_unified();
-    let outer = format!("{}/occupied", ground.parent);
+fn undelegated_controllers(fixture: Fixture) -> Outcome {
+    let Some(mount) = fixture.runtime.hierarchies().unified.clone() else { return Ok(()) };
+    let is_unified = fixture.runtime.hierarchies().is_unified();
+    let outer = format!("{}/occupied", fixture.parent);
     let dir = mount.join(outer.trim_start_matches('/'));
     fs::create_dir_all(&dir).map_err(text)?;
     let mut occupant = std::process::Command::new("sleep").arg("1000").spawn().map_err(text)?;
     let outcome = fs::write(dir.join("cgroup.procs"), occupant.id().to_string())
         .map_err(text)
-        .and_then(|()| below_an_occupied_level(&ground, &outer, is_unified));
+        .and_then(|()| below_an_occupied_level(&fixture, &outer, is_unified));
     let _gone = occupant.kill();
     occupant.wait().map_err(text)?;
-    let group = ground.runtime.hierarchies().task(&outer);
+    let group = fixture.runtime.hierarchies().task(&outer);
     outcome.and(group.kill_all().and_then(|()| group.remove()).map_err(text))
 }
 
-fn below_an_occupied_level(ground: &Fixture, outer: &str, is_unified: bool) -> Outcome {
-    let runtime = ground.runtime_below(&format!("{outer}/inner"))?;
-    let limited = ground.runtime.limits_memory() && !is_unified;
+fn below_an_occupied_level(fixture: &Fixture, outer: &str, is_unified: bool) -> Outcome {
+    let runtime = fixture.runtime_below(&format!("{outer}/inner"))?;
+    let limited = fixture.runtime.limits_memory() && !is_unified;
     expect(runtime.limits_memory() == limited, format!("limits: {}", runtime.limits_memory()))?;
-    let mut launch = ground.command("t", "echo ran; exit 5");
+    let mut launch = fixture.command("t", "echo ran; exit 5");
     launch.assignment.spec.cpu_limit_milli = Some(500);
-    let mut handle = ground.block(async {
+    let mut handle = fixture.block(async {
         let handle = runtime.create(launch).await.map_err(text)?;
         handle.start().await.map_err(text)?;
         Ok::<_, String>(handle)
     })??;
-    let record = ground.exited(&mut handle)?;
-    ground.block(runtime.clean("t"))?.map_err(text)?;
-    let out = ground.log("t", "stdout");
+    let record = fixture.exited(&mut handle)?;
+    fixture.block(runtime.clean("t"))?.map_err(text)?;
+    let out = fixture.log("t", "stdout");
     expect(record.code == 5 && out == "ran\n", format!("{record:?} {out}"))
 }
 
-fn logs_are_rotated(ground: Fixture) -> Outcome {
+fn logs_are_rotated(fixture: Fixture) -> Outcome {
     let line = "i=0; while [ $i -lt 4000 ]; do i=$((i+1)); echo line $i of a long log; done";
-    let record = ground.run(ground.command("t", &format!("{line}; echo the end")))?;
+    let record = fixture.run(fixture.command("t", &format!("{line}; echo the end")))?;
     expect(record.code == 0, format!("{record:?}"))?;
-    let (now, before) = (ground.log("t", "stdout"), ground.log("t", "stdout.1"));
+    let (now, before) = (fixture.log("t", "stdout"), fixture.log("t", "stdout.1"));
     expect(now.len() <= 64 * 1024 && before.len() <= 64 * 1024, "both are bounded")?;
     expect(now.ends_with("the end\n"), "the newest lines are kept")?;
     let all: String = (1..=4000).map(|n| format!("line {n} of a long log\n")).collect();
     expect(!before.is_empty() && before + &now == all + "the end\n", "one rotation loses nothing")?;
-    let files = fs::read_dir(ground.dir.path().join("sandboxes/t")).map_err(text)?.count();
+    let files = fs::read_dir(fixture.dir.path().join("sandboxes/t")).map_err(text)?.count();
     expect(files == 6, format!("{files} files in the sandbox; expected 3 logs and 3 indexes"))?;
 
     // A log that cannot be written does not block the container.
-    let launch = ground.command("u", "head -c 300000 /dev/zero; exit 4");
-    let target = ground.dir.path().join("sandboxes/u/stdout");
+    let launch = fixture.command("u", "head -c 300000 /dev/zero; exit 4");
+    let target = fixture.dir.path().join("sandboxes/u/stdout");
     std::os::unix::fs::symlink("/dev/full", target).map_err(text)?;
-    let record = ground.run(launch)?;
+    let record = fixture.run(launch)?;
     expect(record.code == 4, format!("{record:?}"))
 }
 
-fn an_executor_stays_small(ground: Fixture) -> Outcome {
-    let mut handle = ground.start(ground.command("t", "echo up; sleep 1000; true"))?;
-    ground.wait_log("t", "up")?;
-    let executor = ground.executor_of("t")?;
+fn an_executor_stays_small(fixture: Fixture) -> Outcome {
+    let mut handle = fixture.start(fixture.command("t", "echo up; sleep 1000; true"))?;
+    fixture.wait_log("t", "up")?;
+    let executor = fixture.executor_of("t")?;
     let rollup = format!("/proc/{}/smaps_rollup", executor.pid);
     let sum = |names: &[&str]| -> Outcome<u64> {
         let smaps = fs::read_to_string(&rollup).map_err(text)?;
@@ -312,7 +312,7 @@ fn an_executor_stays_small(ground: Fixture) -> Outcome {
         (line, status.contains("State:\tS"))
     };
     until("a sleeping executor", || switches().1)?;
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(&mut handle)?;
-    ground.clean("t")
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(&mut handle)?;
+    fixture.clean("t")
 }

@@ -20,8 +20,8 @@ pub struct Case {
 }
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    let alone = lifecycle::CASES.iter().chain(isolation::CASES).chain(limits::CASES);
-    alone.chain(pods::CASES).chain(crowd::CASES)
+    let single = lifecycle::CASES.iter().chain(isolation::CASES).chain(limits::CASES);
+    single.chain(pods::CASES).chain(crowd::CASES)
 }
 
 fn main() -> ExitCode {
@@ -44,10 +44,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let exact = args.iter().any(|a| a == "--exact");
-    let wanted: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
+    let filters: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
     let chosen = |case: &&Case| {
-        wanted.is_empty()
-            || wanted.iter().any(|w| if exact { case.name == *w } else { case.name.contains(*w) })
+        filters.is_empty()
+            || filters.iter().any(|w| if exact { case.name == *w } else { case.name.contains(*w) })
     };
     if !fixture::is_usable() {
         return skip();
@@ -76,9 +76,9 @@ fn skip() -> ExitCode {
 
 fn passes(case: &Case) -> bool {
     let before = std::time::Instant::now();
-    let outcome = Fixture::new(case.name).and_then(|ground| {
-        let watch = ground.watch();
-        let outcome = (case.run)(ground);
+    let outcome = Fixture::new(case.name).and_then(|fixture| {
+        let watch = fixture.watch();
+        let outcome = (case.run)(fixture);
         outcome.and(watch.assert_no_leaks())
     });
     match outcome {

@@ -18,8 +18,8 @@ pub const CASES: &[Case] = &[
     Case { name: "directories_are_shared_by_users_and_modes", run: directories_are_shared },
 ];
 
-fn networked(ground: &Fixture, id: &str, line: &str, of: Option<ProcessKey>) -> Outcome<Launch> {
-    let mut launch = ground.image(id, TaskCommand::Shell(line.into()))?;
+fn networked(fixture: &Fixture, id: &str, line: &str, of: Option<ProcessKey>) -> Outcome<Launch> {
+    let mut launch = fixture.image(id, TaskCommand::Shell(line.into()))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
     launch.pod.network_of = of;
     Ok(launch)
@@ -30,11 +30,11 @@ fn network_of(pid: i32) -> Outcome<String> {
     Ok(link.display().to_string())
 }
 
-fn exec(ground: &Fixture, id: &str, line: &str) -> Outcome<String> {
+fn exec(fixture: &Fixture, id: &str, line: &str) -> Outcome<String> {
     let command = ["sh", "-c", line].map(str::to_string).to_vec();
     let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
-    ground.block(async {
-        let mut session = ground.runtime.exec(id, request).await.map_err(text)?;
+    fixture.block(async {
+        let mut session = fixture.runtime.exec(id, request).await.map_err(text)?;
         let Some(ExecStreams::Pipes { mut stdout, mut stderr, .. }) = session.take_streams() else {
             return Err("pipes".to_string());
         };
@@ -45,17 +45,17 @@ fn exec(ground: &Fixture, id: &str, line: &str) -> Outcome<String> {
     })?
 }
 
-fn end(ground: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
-    ground.block(handle.stop(0))?.map_err(text)?;
-    ground.exited(handle)?;
-    ground.clean(id)
+fn end(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
+    fixture.block(handle.stop(0))?.map_err(text)?;
+    fixture.exited(handle)?;
+    fixture.clean(id)
 }
 
-fn a_network_is_shared(ground: Fixture) -> Outcome {
+fn a_network_is_shared(fixture: Fixture) -> Outcome {
     let wait = "echo up; while [ ! -f /mnt/mesos/sandbox/go ]; do sleep 0.05; done";
-    let mut first = ground.start(networked(&ground, "first", wait, None)?)?;
+    let mut first = fixture.start(networked(&fixture, "first", wait, None)?)?;
     let of = Some(first.init());
-    let mut second = ground.start(networked(&ground, "second", "sleep 1000; true", of)?)?;
+    let mut second = fixture.start(networked(&fixture, "second", "sleep 1000; true", of)?)?;
     let host = network_of(std::process::id() as i32)?;
     let shared = network_of(first.init().pid)?;
     expect(shared != host, "a network of its own")?;
@@ -63,28 +63,28 @@ fn a_network_is_shared(ground: Fixture) -> Outcome {
     let pids = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).map_err(text);
     expect(pids(first.init().pid)? != pids(second.init().pid)?, "other process ids")?;
 
-    ground.wait_log("first", "up")?;
-    fs::write(ground.dir.path().join("sandboxes/first/go"), "").map_err(text)?;
-    let record = ground.exited(&mut first)?;
+    fixture.wait_log("first", "up")?;
+    fs::write(fixture.dir.path().join("sandboxes/first/go"), "").map_err(text)?;
+    let record = fixture.exited(&mut first)?;
     expect(record.code == 0, format!("{record:?}"))?;
-    ground.clean("first")?;
+    fixture.clean("first")?;
     expect(network_of(second.init().pid)? == shared, "it stays")?;
-    let seen = exec(&ground, "second", "readlink /proc/self/ns/net; ls /sys/class/net")?;
-    expect(seen == format!("{shared}\nlo\n"), seen)?;
+    let output = exec(&fixture, "second", "readlink /proc/self/ns/net; ls /sys/class/net")?;
+    expect(output == format!("{shared}\nlo\n"), output)?;
     let of = Some(second.init());
-    let mut third = ground.start(networked(&ground, "third", "sleep 1000; true", of)?)?;
+    let mut third = fixture.start(networked(&fixture, "third", "sleep 1000; true", of)?)?;
     expect(network_of(third.init().pid)? == shared, "by any of them")?;
-    end(&ground, "second", &mut second)?;
-    end(&ground, "third", &mut third)
+    end(&fixture, "second", &mut second)?;
+    end(&fixture, "third", &mut third)
 }
 
-fn a_network_that_is_gone(ground: Fixture) -> Outcome {
-    let mut first = ground.start(networked(&ground, "first", "sleep 1000; true", None)?)?;
+fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
+    let mut first = fixture.start(networked(&fixture, "first", "sleep 1000; true", None)?)?;
     let key = first.init();
     let other = ProcessKey { start_ticks: key.start_ticks + 1, ..key };
-    let refused = |key| {
-        let launch = networked(&ground, "second", "true", Some(key))?;
-        match ground.block(ground.runtime.create(launch))? {
+    let expect_failure = |key| {
+        let launch = networked(&fixture, "second", "true", Some(key))?;
+        match fixture.block(fixture.runtime.create(launch))? {
             Err(RuntimeError::NotCreated(reason)) => {
                 expect(reason.contains("the process has exited"), reason)
             }
@@ -92,44 +92,44 @@ fn a_network_that_is_gone(ground: Fixture) -> Outcome {
         }
     };
     // Simulates PID reuse.
-    refused(other)?;
-    end(&ground, "first", &mut first)?;
-    refused(key)?;
-    expect(ground.runtime.list().map_err(text)?.is_empty(), "nothing is left")
+    expect_failure(other)?;
+    end(&fixture, "first", &mut first)?;
+    expect_failure(key)?;
+    expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is left")
 }
 
-fn waiting_containers(ground: Fixture) -> Outcome {
+fn waiting_containers(fixture: Fixture) -> Outcome {
     let line = "echo ran; sleep 1000; true";
-    let create = |launch| ground.block(ground.runtime.create(launch))?.map_err(text);
-    let first = create(networked(&ground, "first", line, None)?)?;
-    let second = create(networked(&ground, "second", line, Some(first.init()))?)?;
+    let create = |launch| fixture.block(fixture.runtime.create(launch))?.map_err(text);
+    let first = create(networked(&fixture, "first", line, None)?)?;
+    let second = create(networked(&fixture, "second", line, Some(first.init()))?)?;
     let shared = network_of(first.init().pid)?;
     drop((first, second));
-    let agent = ground.restart()?;
+    let agent = fixture.restart()?;
     let mut adopted = Vec::new();
     for id in ["first", "second"] {
-        match ground.block(agent.adopt(id))?.map_err(text)? {
+        match fixture.block(agent.adopt(id))?.map_err(text)? {
             Adopted::Live(handle) => adopted.push(handle),
             other => return Err(format!("{id}: {other:?}")),
         }
-        expect(ground.log(id, "stdout").is_empty(), "it does not run yet")?;
+        expect(fixture.log(id, "stdout").is_empty(), "it does not run yet")?;
     }
     for handle in &adopted {
         expect(handle.phase() == Some(Phase::Created), format!("{:?}", handle.phase()))?;
         expect(network_of(handle.init().pid)? == shared, "the same network")?;
-        ground.block(handle.start())?.map_err(text)?;
+        fixture.block(handle.start())?.map_err(text)?;
     }
-    ground.wait_log("second", "ran")?;
+    fixture.wait_log("second", "ran")?;
     // When an executor dies, only its container is killed, not the rest of the pod.
-    process::kill(ground.executor_of("first")?).map_err(text)?;
+    process::kill(fixture.executor_of("first")?).map_err(text)?;
     wait_dead(adopted[0].init())?;
     expect(process::is_alive(adopted[1].init()), "the other container keeps running")?;
-    ground.clean("first")?;
-    end(&ground, "second", &mut adopted[1])
+    fixture.clean("first")?;
+    end(&fixture, "second", &mut adopted[1])
 }
 
-fn directories_are_shared(ground: Fixture) -> Outcome {
-    let host_path = ground.dir.path().join("shared");
+fn directories_are_shared(fixture: Fixture) -> Outcome {
+    let host_path = fixture.dir.path().join("shared");
     fs::create_dir(&host_path).map_err(text)?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);
     fs::set_permissions(&host_path, mode).map_err(text)?;
@@ -138,16 +138,16 @@ fn directories_are_shared(ground: Fixture) -> Outcome {
         container_path: path.into(),
         mode,
     };
-    let mut writer = ground.image("writer", TaskCommand::Shell("echo hello > /out/file".into()))?;
+    let mut writer = fixture.image("writer", TaskCommand::Shell("echo hello > /out/file".into()))?;
     writer.assignment.spec.user = Some("web".into());
     writer.allow_host_volumes = false;
     writer.pod.shared = vec![directory("/out", VolumeMode::ReadWrite)];
-    let record = ground.run(writer)?;
-    expect(record.code == 0, format!("{record:?} {}", ground.log("writer", "stderr")))?;
+    let record = fixture.run(writer)?;
+    expect(record.code == 0, format!("{record:?} {}", fixture.log("writer", "stderr")))?;
     let line = "cat in/file; touch in/other 2> /dev/null || echo read-only";
-    let mut reader = ground.command("reader", line);
+    let mut reader = fixture.command("reader", line);
     reader.pod.shared = vec![directory("in", VolumeMode::ReadOnly)];
-    ground.run(reader)?;
-    let out = ground.log("reader", "stdout");
-    expect(out == "hello\nread-only\n", format!("{out}{}", ground.log("reader", "stderr")))
+    fixture.run(reader)?;
+    let out = fixture.log("reader", "stdout");
+    expect(out == "hello\nread-only\n", format!("{out}{}", fixture.log("reader", "stderr")))
 }

@@ -93,8 +93,8 @@ impl Fixture {
 
     /// A `docker save` archive of busybox.
     pub fn archive(&self) -> Outcome<Vec<u8>> {
-        let made = self.dir.path().join("image");
-        let root = made.join("root");
+        let image_dir = self.dir.path().join("image");
+        let root = image_dir.join("root");
         for dir in ["bin", "etc", "tmp", "www"] {
             fs::create_dir_all(root.join(dir)).map_err(text)?;
         }
@@ -118,10 +118,10 @@ impl Fixture {
         let manifest = serde_json::json!([
             {"Config": "config.json", "RepoTags": [IMAGE], "Layers": ["layer.tar"]}
         ]);
-        fs::write(made.join("layer.tar"), &layer).map_err(text)?;
-        fs::write(made.join("config.json"), config.to_string()).map_err(text)?;
-        fs::write(made.join("manifest.json"), manifest.to_string()).map_err(text)?;
-        tar(&made, &["manifest.json", "config.json", "layer.tar"])
+        fs::write(image_dir.join("layer.tar"), &layer).map_err(text)?;
+        fs::write(image_dir.join("config.json"), config.to_string()).map_err(text)?;
+        fs::write(image_dir.join("manifest.json"), manifest.to_string()).map_err(text)?;
+        tar(&image_dir, &["manifest.json", "config.json", "layer.tar"])
     }
 
     /// Returns the run directories and cgroups that tasks have left behind.
@@ -167,9 +167,9 @@ fn tar(directory: &Path, names: &[&str]) -> Outcome<Vec<u8>> {
 pub async fn get(address: &str) -> Outcome {
     let mut stream = TcpStream::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.map_err(text)?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await.map_err(text)?;
-    if page.ends_with("served\n") { Ok(()) } else { Err(format!("{address} served {page:?}")) }
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.map_err(text)?;
+    if response.ends_with("served\n") { Ok(()) } else { Err(format!("{address} served {response:?}")) }
 }
 
 pub fn command_task(id: &str, line: &str) -> Assignment {

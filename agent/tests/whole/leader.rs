@@ -94,17 +94,17 @@ impl LeaderSession {
         self.until_where(name, |status| status.state == state).await
     }
 
-    /// Reads until a status of the task `name...` matches `wanted`. Fails if the task terminates
+    /// Reads until a status of the task `name...` matches `predicate`. Fails if the task terminates
     /// first.
     pub async fn until_where(
         &mut self,
         name: &str,
-        wanted: impl Fn(&TaskStatus) -> bool,
+        predicate: impl Fn(&TaskStatus) -> bool,
     ) -> Outcome<TaskStatus> {
         loop {
             let of_task = |s: &&TaskStatus| s.task_id.as_str().starts_with(name);
             let last = self.statuses.iter().rev().find(of_task);
-            if let Some(found) = self.statuses.iter().filter(of_task).find(|s| wanted(s)) {
+            if let Some(found) = self.statuses.iter().filter(of_task).find(|s| predicate(s)) {
                 return Ok(found.clone());
             }
             if let Some(last) = last.filter(|last| last.state.is_terminal()) {
@@ -138,8 +138,8 @@ impl LeaderSession {
             }
             Some(ToMaster::Images(_)) => Ok(None),
             Some(ToMaster::WhoHolds { inquiry, .. }) => {
-                let nobody = ToAgent::Holders { inquiry, holders: Vec::new() };
-                write_frame(&mut self.send, &nobody).await.map_err(text)?;
+                let no_holders = ToAgent::Holders { inquiry, holders: Vec::new() };
+                write_frame(&mut self.send, &no_holders).await.map_err(text)?;
                 Ok(None)
             }
             Some(ToMaster::Offer(offer)) => Ok(Some(offer.generation)),

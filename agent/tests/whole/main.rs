@@ -44,9 +44,9 @@ fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let wanted: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
+    let filters: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
     let chosen =
-        |name: &&str| wanted.is_empty() || wanted.iter().any(|w| name.contains(w.as_str()));
+        |name: &&str| filters.is_empty() || filters.iter().any(|w| name.contains(w.as_str()));
     let chosen: Vec<&str> = NAMES.into_iter().filter(chosen).collect();
     if chosen.is_empty() {
         return ExitCode::SUCCESS;
@@ -97,12 +97,12 @@ impl RunningAgent {
         let endpoint = Endpoint::bind(local, Some(parts.agent.clone())).map_err(text)?;
         let agent = Agent::open(parts.config(), &parts.agent.key).await.map_err(text)?;
         let handle = agent.handle();
-        let leave = CancellationToken::new();
+        let shutdown = CancellationToken::new();
         let (endpoint, directory) = (Arc::new(endpoint), Arc::new(Directory::default()));
         directory.seed(at);
         let links = Arc::new(Links::new(Arc::clone(&endpoint), directory));
-        let task = tokio::spawn(agent.serve(endpoint, links, leave.clone()));
-        Ok(RunningAgent { handle, leave, task })
+        let task = tokio::spawn(agent.serve(endpoint, links, shutdown.clone()));
+        Ok(RunningAgent { handle, leave: shutdown, task })
     }
 
     /// Stops the agent like Ctrl-C does: containers keep running.
@@ -171,16 +171,16 @@ async fn logs_and_exec(session: &LeaderSession, status: &TaskStatus) -> Outcome<
         columns: 0,
     };
     let (_send, mut receive) = session.open(request).await?;
-    let mut said = String::new();
+    let mut stdout = String::new();
     loop {
         match read_frame(&mut receive).await.map_err(text)? {
-            Some(ExecOutput::Stdout(bytes)) => said.push_str(&String::from_utf8_lossy(&bytes)),
+            Some(ExecOutput::Stdout(bytes)) => stdout.push_str(&String::from_utf8_lossy(&bytes)),
             Some(ExecOutput::Exited(7)) => break,
-            other => return Err(format!("exec: {other:?} after {said:?}")),
+            other => return Err(format!("exec: {other:?} after {stdout:?}")),
         }
     }
-    expect(said.starts_with("inside\nsleep\n"), format!("exec: {said:?}"))?;
-    Ok((logs, said))
+    expect(stdout.starts_with("inside\nsleep\n"), format!("exec: {stdout:?}"))?;
+    Ok((logs, stdout))
 }
 
 async fn load_image(parts: &Fixture, session: &LeaderSession) -> Outcome {

@@ -153,18 +153,18 @@ async fn inspect_containers(session: &LeaderSession, pod: &Assignment) -> Outcom
 async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Outcome<String> {
     let request = StreamRequest::Exec {
         task_id: task_id.clone(),
-        command: command.iter().map(|word| word.to_string()).collect(),
+        command: command.iter().map(|arg| arg.to_string()).collect(),
         tty: false,
         rows: 0,
         columns: 0,
     };
     let (_send, mut receive) = session.open(request).await?;
-    let mut said = String::new();
+    let mut stdout = String::new();
     loop {
         match read_frame(&mut receive).await.map_err(text)? {
-            Some(ExecOutput::Stdout(bytes)) => said.push_str(&String::from_utf8_lossy(&bytes)),
-            Some(ExecOutput::Exited(0)) => return Ok(said),
-            other => return Err(format!("exec in {task_id}: {other:?} after {said:?}")),
+            Some(ExecOutput::Stdout(bytes)) => stdout.push_str(&String::from_utf8_lossy(&bytes)),
+            Some(ExecOutput::Exited(0)) => return Ok(stdout),
+            other => return Err(format!("exec in {task_id}: {other:?} after {stdout:?}")),
         }
     }
 }
@@ -208,8 +208,8 @@ async fn starts_that_fail(parts: &Fixture, session: &mut LeaderSession) -> Outco
         ("nofile", "container missing: ", "/no/such/file"),
     ] {
         let failed = session.until(name, TaskState::Failed).await?;
-        let told = failed.message.starts_with(begins) && failed.message.contains(holds);
-        expect(told, failed.message)?;
+        let matches = failed.message.starts_with(begins) && failed.message.contains(holds);
+        expect(matches, failed.message)?;
     }
     nothing_runs(parts).await?;
     let logs = session.read_log(&good).await?;
@@ -224,10 +224,10 @@ async fn partially_exited_pod(
     mut session: LeaderSession,
 ) -> Outcome {
     let instance = "half.instance-4";
-    let gone = "while [ ! -f go ]; do sleep 0.05; done";
+    let wait_script = "while [ ! -f go ]; do sleep 0.05; done";
     let handler = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.05; done";
     let (first, second) =
-        (container(instance, "first", gone), container(instance, "second", handler));
+        (container(instance, "first", wait_script), container(instance, "second", handler));
     let pod = pod_of(instance, vec![first, second]);
     session.assign(None, vec![pod.clone()]).await?;
     session.until("half", TaskState::Running).await?;

@@ -62,10 +62,10 @@ impl Logins {
     ///
     /// # Errors
     /// The file cannot be read or written.
-    pub fn update_ca(address: &str, authority: String) -> Result<()> {
+    pub fn update_ca(address: &str, ca: String) -> Result<()> {
         let mut logins = Self::read()?;
         if let Some(login) = logins.logins.iter_mut().find(|login| login.address == address) {
-            login.authority = authority;
+            login.authority = ca;
             logins.write()?;
         }
         Ok(())
@@ -73,7 +73,7 @@ impl Logins {
 
     /// Adds a login, replacing any earlier login for the same address.
     pub fn put(&mut self, login: Login) {
-        self.logins.retain(|known| known.address != login.address);
+        self.logins.retain(|saved| saved.address != login.address);
         self.logins.insert(0, login);
     }
 }

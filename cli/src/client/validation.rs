@@ -35,8 +35,8 @@ pub(super) fn describe(field: &FieldError) -> String {
 
 fn sentence(error: &str) -> &str {
     if let Some(pattern) = error.strip_prefix(PATTERN_PREFIX) {
-        let known = PATTERNS.iter().find(|(start, _)| pattern.starts_with(start));
-        return known.map_or(error, |(_, meaning)| meaning);
+        let entry = PATTERNS.iter().find(|(start, _)| pattern.starts_with(start));
+        return entry.map_or(error, |(_, meaning)| meaning);
     }
     match error {
         "error.path.missing" => "is required",

@@ -36,8 +36,8 @@ impl GlobalArgs {
     }
 
     pub(super) fn run_dir(&self) -> PathBuf {
-        let named = || std::env::var_os(RUN_DIR_VARIABLE).map(PathBuf::from);
-        self.run_dir.clone().or_else(named).unwrap_or_else(|| RUN_DIR.into())
+        let from_env = || std::env::var_os(RUN_DIR_VARIABLE).map(PathBuf::from);
+        self.run_dir.clone().or_else(from_env).unwrap_or_else(|| RUN_DIR.into())
     }
 
     /// With `--json`, prints the response and returns `None`. Otherwise, returns the typed body.

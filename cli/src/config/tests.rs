@@ -74,8 +74,8 @@ fn an_empty_token_does_not_bootstrap_a_cluster() {
     ] {
         let settings = resolve(&args, &env, file).expect("resolves");
         let error = settings.node().expect_err("an empty token").to_string();
-        for word in [origin, "--token", "`bramble token`"] {
-            assert!(error.contains(word), "{word}: {error}");
+        for expected in [origin, "--token", "`bramble token`"] {
+            assert!(error.contains(expected), "{expected}: {error}");
         }
     }
     let none = resolve(&NodeArgs::default(), &[], "").expect("resolves");
@@ -102,11 +102,11 @@ fn every_data_dir_has_its_own_cgroups() {
 
 #[test]
 fn commands_that_do_not_run_a_node_show_only_location_flags() {
-    let shown: Vec<String> = NodeArgs::augment_args(clap::Command::new("down"))
+    let visible: Vec<String> = NodeArgs::augment_args(clap::Command::new("down"))
         .mut_args(hide_runtime_flags)
         .get_arguments()
         .filter(|arg| !arg.is_hide_set())
         .map(|arg| arg.get_id().to_string())
         .collect();
-    assert_eq!(shown, ["data_dir", "cgroup_parent", "config", "print_config"]);
+    assert_eq!(visible, ["data_dir", "cgroup_parent", "config", "print_config"]);
 }

@@ -36,10 +36,10 @@ impl RunningAgent {
         links: Arc<Links>,
     ) -> Result<Self> {
         let opened = Agent::open(agent_config(config)?, &identity.key).await?;
-        let leave = CancellationToken::new();
+        let shutdown = CancellationToken::new();
         let handle = opened.handle();
-        let serving = tokio::spawn(opened.serve(endpoint, links, leave.clone()));
-        Ok(Self { handle, shutdown: leave, serving })
+        let serving = tokio::spawn(opened.serve(endpoint, links, shutdown.clone()));
+        Ok(Self { handle, shutdown, serving })
     }
 
     /// Returns a handle for sending requests to the running agent.
@@ -141,9 +141,9 @@ mod tests {
     fn different_cgroup_parents_get_different_bridges() {
         assert_eq!(bridge_name("/bramble"), "bramble0");
         assert_eq!(bridge_name("/bramble-0123abcd"), "bramble0123abcd");
-        let (one, other) = (bridge_name("/lab/one"), bridge_name("/lab/other"));
-        assert_ne!(one, other);
-        for name in [one, other, bridge_name("/bramble-täg"), bridge_name("/brambles")] {
+        let (first, other) = (bridge_name("/lab/one"), bridge_name("/lab/other"));
+        assert_ne!(first, other);
+        for name in [first, other, bridge_name("/bramble-täg"), bridge_name("/brambles")] {
             assert!(name.len() <= 15 && name != "bramble0", "{name}");
             assert!(is_container_link(&name), "{name}");
         }

@@ -56,12 +56,12 @@ pub struct Bootstrapper {
 pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrapper>> {
     let provisional = Provisional::of(&config.data_dir);
     let directory = bootstrap::identity_dir(&config.data_dir);
-    let known = Identity::load(&directory)?;
-    if known.is_some() && !provisional.is_active() {
+    let existing = Identity::load(&directory)?;
+    if existing.is_some() && !provisional.is_active() {
         return Ok(None);
     }
-    if let Some(known) = &known {
-        joining::check_role(config, known, role)?;
+    if let Some(existing) = &existing {
+        joining::check_role(config, existing, role)?;
     }
     let key_path = Identity::key_path(&directory);
     if !provisional.is_active() {
@@ -78,8 +78,8 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrappe
     }
     let key = NodeKey::load_or_create(&key_path)?;
     if let (Some(ca), Some(token)) = (provisional.authority(&key)?, provisional.token()?) {
-        let (cluster_id, founded) = (Some(ca.cluster_id()?), known.is_some());
-        let founder = Bootstrapper {
+        let (cluster_id, founded) = (Some(ca.cluster_id()?), existing.is_some());
+        let bootstrapper = Bootstrapper {
             file: None,
             token,
             cluster_id,
@@ -88,7 +88,7 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrappe
             bootstrapped: founded,
             can_bootstrap: true,
         };
-        return Ok(Some(founder));
+        return Ok(Some(bootstrapper));
     }
     // An earlier process was interrupted while bootstrapping or abandoning its bootstrap.
     if let Some(file) = file::read(config, role)? {
@@ -98,7 +98,7 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrappe
         provisional.finalize()?;
         return Ok(None);
     };
-    let cluster_id = known.map(|known| cluster_id_of(&known.ca)).transpose()?;
+    let cluster_id = existing.map(|existing| cluster_id_of(&existing.ca)).transpose()?;
     let (founded, can_found) = (false, false);
     Ok(Some(Bootstrapper {
         file: None,
@@ -144,14 +144,14 @@ impl Bootstrapper {
         port: u16,
         signals: &mut ShutdownSignals,
     ) -> Result<(Keys, Option<AnnouncementGuard>)> {
-        let own = BootstrapCandidate {
+        let candidate = BootstrapCandidate {
             cluster: self.cluster_id.clone().unwrap_or_default(),
             node_id: self.key.node_id(),
             bootstrapped: self.bootstrapped,
         };
         let nobody_else = async {
             match self.can_bootstrap {
-                true => quiet_period::wait_until_quiet(finder, &own, port).await,
+                true => quiet_period::wait_until_quiet(finder, &candidate, port).await,
                 false => std::future::pending().await,
             }
         };
@@ -167,13 +167,13 @@ impl Bootstrapper {
                 self.abandon(config, &identity)?;
                 Ok((Keys::joined(identity)?, None))
             }
-            standing = nobody_else => {
+            candidacy = nobody_else => {
                 if let Some(file) = &self.file {
                     tracing::info!(cluster = %file.cluster_id, name = %file.name,
                         "no existing cluster found, bootstrapping");
                     self.provisional.begin(file, &self.key)?;
                 }
-                Ok((Keys::load_or_create(&config.data_dir, role)?, standing))
+                Ok((Keys::load_or_create(&config.data_dir, role)?, candidacy))
             }
         }
     }
@@ -188,18 +188,18 @@ impl Bootstrapper {
 
 /// Resolves when discovery finds a node of the same cluster that has not joined this node. Never
 /// resolves once the bootstrap can no longer be abandoned.
-pub async fn superseded(master: &Master, finder: &PeerFinder, own: &NodeId) -> NodeId {
+pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId) -> NodeId {
     let directory = finder.directory();
     let mut changes = directory.changes();
-    let mut asked = Instant::now();
+    let mut last_query = Instant::now();
     while master.provisional().is_active() {
         changes.mark_unchanged();
-        if asked.elapsed() >= REQUERY_INTERVAL {
-            asked = Instant::now();
+        if last_query.elapsed() >= REQUERY_INTERVAL {
+            last_query = Instant::now();
             finder.requery().await;
         }
-        let seen = directory.observations().into_iter().map(|sighting| sighting.node_id);
-        if let Some(stranger) = seen.into_iter().find(|id| id != own && !master.knows(id)) {
+        let node_ids = directory.observations().into_iter().map(|observation| observation.node_id);
+        if let Some(stranger) = node_ids.into_iter().find(|id| id != local_id && !master.knows(id)) {
             return stranger;
         }
         // The timeout is needed because `changes` does not report that the bootstrap became final.
@@ -220,11 +220,11 @@ pub fn reexec(seen_file: &Path) -> anyhow::Error {
 }
 
 /// Withdraws the candidacy after a delay that lets all other candidates discover the cluster.
-pub fn withdraw_candidacy_later(standing: Option<AnnouncementGuard>) {
-    let Some(standing) = standing else { return };
+pub fn withdraw_candidacy_later(candidacy: Option<AnnouncementGuard>) {
+    let Some(candidacy) = candidacy else { return };
     tokio::spawn(async move {
         tokio::time::sleep(quiet_period::QUIET_PERIOD).await;
-        drop(standing);
+        drop(candidacy);
     });
 }
 

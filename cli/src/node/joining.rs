@@ -34,13 +34,13 @@ pub async fn keys(
     signals: &mut ShutdownSignals,
 ) -> Result<Keys> {
     let directory = bootstrap::identity_dir(&config.data_dir);
-    if let Some(known) = Identity::load(&directory)? {
-        check_role(config, &known, role)?;
+    if let Some(existing) = Identity::load(&directory)? {
+        check_role(config, &existing, role)?;
         if let Some(token) = &config.token {
-            log_unused_token(&known, token, config)?;
+            log_unused_token(&existing, token, config)?;
         }
         return Ok(match role {
-            NodeRole::Agent => Keys::joined(known)?,
+            NodeRole::Agent => Keys::joined(existing)?,
             NodeRole::Full | NodeRole::Master => Keys::load_or_create(&config.data_dir, role)?,
         });
     }
@@ -75,14 +75,14 @@ pub async fn keys(
 /// The CAs therefore also differ for a token of this cluster that is older or newer than this
 /// node's certificate. Returning an error would break nodes whose settings still contain the token
 /// they joined with.
-fn log_unused_token(known: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
-    if token.matches_ca(&known.ca) {
+fn log_unused_token(identity: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
+    if token.matches_ca(&identity.ca) {
         tracing::info!("node is already a cluster member, ignoring token");
         return Ok(());
     }
     tracing::warn!(
-        cluster = %cluster_id_of(&known.ca)?,
-        ca = short_ca(&known.ca),
+        cluster = %cluster_id_of(&identity.ca)?,
+        ca = short_ca(&identity.ca),
         token_ca = token.ca_short(),
         "node is already a cluster member, ignoring token for a different CA. If the token \
          is from before or after a CA rotation of this cluster, omit --token. If it is for \
@@ -97,14 +97,14 @@ fn log_unused_token(known: &Identity, token: &JoinToken, config: &NodeConfig) ->
 ///
 /// # Errors
 /// The node was created with a different role.
-pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Result<()> {
-    let own = peer_of(&known.certificate)?.role;
-    if own != role {
+pub fn check_role(config: &NodeConfig, identity: &Identity, role: NodeRole) -> Result<()> {
+    let current_role = peer_of(&identity.certificate)?.role;
+    if current_role != role {
         bail!(
             "{} belongs to a node created by `bramble {}`. Use that command or another \
              --data-dir",
             config.data_dir.display(),
-            command_for(own)
+            command_for(current_role)
         );
     }
     Ok(())
@@ -152,16 +152,16 @@ pub async fn request_admission(
     let applicant = JoiningNode { key: &key, name: &config.name, default_name, role };
     loop {
         changes.mark_unchanged();
-        let known = finder.directory().masters();
-        let ask = async |place: u32, address| {
-            tokio::time::sleep(ATTEMPT_STAGGER * place).await;
+        let masters = finder.directory().masters();
+        let attempt = async |index: u32, address| {
+            tokio::time::sleep(ATTEMPT_STAGGER * index).await;
             (address, join(address, token, applicant).await)
         };
-        let asked = (0..).zip(&known).map(|(place, (_, address))| ask(place, *address));
-        let mut asked: FuturesUnordered<_> = asked.collect();
+        let attempts = (0..).zip(&masters).map(|(index, (_, address))| attempt(index, *address));
+        let mut attempts: FuturesUnordered<_> = attempts.collect();
         let (mut met, mut strangers) = (false, false);
-        while let Some((address, answer)) = asked.next().await {
-            match answer {
+        while let Some((address, response)) = attempts.next().await {
+            match response {
                 Ok(joined) => {
                     finder.directory().seed(address);
                     tracing::info!(%address, cluster = %joined.cluster_id, "joined");
@@ -190,10 +190,10 @@ pub async fn request_admission(
         finder.record_round();
         // A bootstrap candidate does not have to join, and logs its own progress.
         if !may_found {
-            if known.is_empty() && !finder.has_mdns() && config.join.is_none() {
+            if masters.is_empty() && !finder.has_mdns() && config.join.is_none() {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
-            waiting.log(known.is_empty(), strangers && !met);
+            waiting.log(masters.is_empty(), strangers && !met);
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {

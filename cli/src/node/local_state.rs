@@ -57,15 +57,15 @@ pub fn usage_source(
 /// Returns the TLS configuration source for the API of an agent-only node. It uses the certificate
 /// that the agent received from the leader.
 pub fn https(agent: Arc<OnceLock<AgentHandle>>) -> TlsSource {
-    let made: Mutex<Option<(Secret, Arc<ServerConfig>)>> = Mutex::default();
+    let cache: Mutex<Option<(Secret, Arc<ServerConfig>)>> = Mutex::default();
     Arc::new(move || {
         let pem = agent.get()?.api_certificate()?;
-        let mut made = made.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, config)) = made.as_ref().filter(|(known, _)| *known == pem) {
+        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, config)) = cache.as_ref().filter(|(cached_pem, _)| *cached_pem == pem) {
             return Some(config.clone());
         }
         let config = web_server_with(pem.expose()).ok()?;
-        *made = Some((pem, config.clone()));
+        *cache = Some((pem, config.clone()));
         Some(config)
     })
 }
@@ -82,8 +82,8 @@ fn state(
     now: Time,
 ) -> State {
     let mut state = State { now, ..State::default() };
-    for own in tasks {
-        let assignment = &own.assignment;
+    for local in tasks {
+        let assignment = &local.assignment;
         let record = state.apps.entry(assignment.app_id.clone()).or_insert_with(|| {
             AppRecord::new(App {
                 version: assignment.app_version,
@@ -101,35 +101,35 @@ fn state(
             assignment.app_version,
             assignment.app_version,
         );
-        instance.task = Some(task(own, agent, host, now));
+        instance.task = Some(task(local, agent, host, now));
         state.instances.insert(instance.id.clone(), instance);
     }
     state
 }
 
 fn task(
-    own: &LocalTask,
+    local: &LocalTask,
     agent: &AgentId,
     (host, reach): (&str, &AdvertisedAddress),
     now: Time,
 ) -> Task {
-    let assignment = &own.assignment;
-    let running_for = own.running_for.map(|time| u64::try_from(time.as_millis()).unwrap_or(0));
+    let assignment = &local.assignment;
+    let running_for = local.running_for.map(|time| u64::try_from(time.as_millis()).unwrap_or(0));
     let started_at = running_for.map(|time| Time(now.0.saturating_sub(time)));
     // Only the cluster knows when the task was scheduled, so use the start time as an upper bound.
     let staged_at = started_at.unwrap_or(assignment.app_version);
-    let containers = own.containers.iter().map(|told| TaskContainer {
-        status: told.clone(),
+    let containers = local.containers.iter().map(|status| TaskContainer {
+        status: status.clone(),
         since: staged_at,
         changed: staged_at,
     });
     Task {
         ports: assignment.spec.host_ports.clone(),
         resources: assignment.spec.resources,
-        state: own.state,
-        started_at: started_at.filter(|_| own.state == TaskState::Running),
-        ip: own.ip.clone(),
-        healthy: own.healthy.filter(|_| own.state == TaskState::Running),
+        state: local.state,
+        started_at: started_at.filter(|_| local.state == TaskState::Running),
+        ip: local.ip.clone(),
+        healthy: local.healthy.filter(|_| local.state == TaskState::Running),
         containers: containers.collect(),
         reach: reach.clone(),
         ..Task::staging(assignment.task_id.clone(), agent.clone(), host, staged_at)

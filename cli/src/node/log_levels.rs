@@ -58,9 +58,9 @@ impl<'w> FormatFields<'w> for EscapedFields {
 impl Levels {
     /// Initializes logging to standard error.
     pub fn init() -> Result<Arc<Levels>> {
-        let wanted = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
+        let directives = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
         let targets: Targets =
-            wanted.parse().with_context(|| format!("invalid BRAMBLE_LOG {wanted:?}"))?;
+            directives.parse().with_context(|| format!("invalid BRAMBLE_LOG {directives:?}"))?;
         let (filter, handle) = reload::Layer::new(targets.clone());
         let lines = tracing_subscriber::fmt::layer()
             .fmt_fields(EscapedFields)
@@ -72,9 +72,9 @@ impl Levels {
 
     fn new(targets: &Targets, filter: reload::Handle<Targets, Registry>) -> Arc<Levels> {
         let root = targets.default_level().map_or(LogLevel::Off, level);
-        let own = targets.iter().map(|(name, filter)| (name.to_string(), level(filter)));
-        let inner = Inner { root, loggers: own.collect(), temporary: BTreeMap::new() };
-        Arc::new_cyclic(|own| Levels { filter, inner: Mutex::new(inner), own: own.clone() })
+        let loggers = targets.iter().map(|(name, filter)| (name.to_string(), level(filter)));
+        let inner = Inner { root, loggers: loggers.collect(), temporary: BTreeMap::new() };
+        Arc::new_cyclic(|loggers| Levels { filter, inner: Mutex::new(inner), own: loggers.clone() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -91,19 +91,19 @@ impl Levels {
     }
 
     fn apply(&self, inner: &Inner) {
-        let own = inner.loggers.iter().map(|(name, level)| (name.clone(), filter(*level)));
-        let targets = Targets::new().with_default(filter(inner.root)).with_targets(own);
+        let loggers = inner.loggers.iter().map(|(name, level)| (name.clone(), filter(*level)));
+        let targets = Targets::new().with_default(filter(inner.root)).with_targets(loggers);
         // Reloading fails only if the subscriber has been dropped, and then the change is
         // irrelevant.
         let _ = self.filter.reload(targets);
     }
 
     /// Starts a timer that reverts the temporary change to `logger`.
-    fn restore_after(&self, logger: String, lasting: Duration) -> AbortHandle {
-        let own = self.own.clone();
+    fn restore_after(&self, logger: String, duration: Duration) -> AbortHandle {
+        let weak = self.own.clone();
         let waiting = async move {
-            tokio::time::sleep(lasting).await;
-            if let Some(levels) = own.upgrade() {
+            tokio::time::sleep(duration).await;
+            if let Some(levels) = weak.upgrade() {
                 levels.restore(&logger);
             }
         };
@@ -141,14 +141,14 @@ impl LogLevels for Levels {
         &self,
         logger: &str,
         level: LogLevel,
-        lasting: Option<Duration>,
+        duration: Option<Duration>,
     ) -> Result<(), LogLevelsError> {
         // Accept the name of log4j's root logger in any case. Java packages are written with dots,
         // Rust modules with `::`.
         let logger = if logger.eq_ignore_ascii_case(ROOT_LOGGER) { ROOT_LOGGER } else { logger };
         let mut inner = self.lock();
-        let known = inner.get(logger);
-        if known.is_none() && inner.loggers.len() >= LOGGERS_MAX {
+        let previous = inner.get(logger);
+        if previous.is_none() && inner.loggers.len() >= LOGGERS_MAX {
             return Err(LogLevelsError::Full);
         }
         // When temporary changes are stacked, the level from before the first change is restored.
@@ -156,9 +156,9 @@ impl LogLevels for Levels {
         if let Some(earlier) = &earlier {
             earlier.timer.abort();
         }
-        if let Some(lasting) = lasting {
-            let before = earlier.map_or(known, |earlier| earlier.before);
-            let timer = self.restore_after(logger.to_string(), lasting);
+        if let Some(duration) = duration {
+            let before = earlier.map_or(previous, |earlier| earlier.before);
+            let timer = self.restore_after(logger.to_string(), duration);
             inner.temporary.insert(logger.to_string(), Temporary { before, timer });
         }
         inner.put(logger, Some(level));
@@ -217,8 +217,8 @@ mod tests {
             ("d", LogLevel::Info, Some(10), "ROOT=debug a=error b::c=off d=info"),
         ];
         for (logger, level, seconds, want) in rows {
-            let lasting = seconds.map(|n| second * n);
-            levels.set(logger, level, lasting).unwrap();
+            let duration = seconds.map(|n| second * n);
+            levels.set(logger, level, duration).unwrap();
             assert_eq!(shown(&levels), want);
         }
         tokio::time::sleep(second * 11).await;
@@ -230,8 +230,8 @@ mod tests {
         levels.set("a", LogLevel::Info, None).unwrap();
         tokio::time::sleep(second * 5).await;
         assert_eq!(shown(&levels), "ROOT=debug a=info b::c=off");
-        let held = levels.filter.with_current(ToString::to_string).unwrap();
-        assert!(held.contains("a=info") && held.contains("b::c=off"), "{held}");
+        let directives = levels.filter.with_current(ToString::to_string).unwrap();
+        assert!(directives.contains("a=info") && directives.contains("b::c=off"), "{directives}");
         drop(filter);
     }
 

@@ -62,10 +62,10 @@ where
         .enable_all()
         .build()
         .context("failed to start the runtime")?;
-    let ended = runtime.block_on(start(levels));
+    let result = runtime.block_on(start(levels));
     // Blocking work (unpacking an image) must not delay shutdown; interrupting it is safe.
     runtime.shutdown_background();
-    ended
+    result
 }
 
 /// Makes all threads share one malloc arena. By default, glibc gives each thread its own arena,
@@ -101,33 +101,33 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let quic = endpoint.local_addr().context("failed to read the cluster port")?;
     let directory = Arc::new(Directory::default());
     let seen_file = config.data_dir.join("masters-seen");
-    let founder = bootstrap::prepare(&config, role)?;
-    let cluster = founder.as_ref().and_then(Bootstrapper::cluster_id);
+    let bootstrapper = bootstrap::prepare(&config, role)?;
+    let cluster = bootstrapper.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
     let finder = PeerFinder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
     let admission = async {
-        match founder {
-            Some(founder) => founder.keys(&config, role, &finder, quic.port(), &mut signals).await,
+        match bootstrapper {
+            Some(bootstrapper) => bootstrapper.keys(&config, role, &finder, quic.port(), &mut signals).await,
             None => Ok((joining::keys(&config, role, &finder, &mut signals).await?, None)),
         }
     };
     const WAITING_MESSAGE: &str =
         "this node is waiting to join or bootstrap a cluster; see its log for details";
-    let (keys, standing) = api::while_waiting(&listeners, WAITING_MESSAGE, admission).await?;
+    let (keys, candidacy) = api::while_waiting(&listeners, WAITING_MESSAGE, admission).await?;
     if config.default_name
-        && let Some(given) = joining::assigned_name(&config.data_dir)
+        && let Some(assigned) = joining::assigned_name(&config.data_dir)
     {
-        api.hostname.clone_from(&given);
-        config.name = given;
+        api.hostname.clone_from(&assigned);
+        config.name = assigned;
     }
     key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
     endpoint.set_identity(identity.clone())?;
     endpoint.persist_in(&identity_dir(&config.data_dir))?;
-    let own = identity.key.node_id();
+    let local_id = identity.key.node_id();
     let announcement = Announcement {
         cluster: keys.cluster_id.clone(),
-        node_id: own.clone(),
+        node_id: local_id.clone(),
         role,
         port: quic.port(),
         name: config.name.clone(),
@@ -135,11 +135,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
     let moves = links.clone();
     let following = tokio::spawn(async move { moves.close_stale_links().await });
-    let own_state = local_state::state_source(agents.clone(), own.agent(), config.name.clone());
-    directory.record(&own, role, reachable(quic));
+    let own_state = local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
+    directory.record(&local_id, role, reachable(quic));
     // The component that serves the API takes the listeners.
-    let mut door = Some((api, listeners));
-    let master = match door.take_if(|_| role != NodeRole::Agent) {
+    let mut pending_api = Some((api, listeners));
+    let master = match pending_api.take_if(|_| role != NodeRole::Agent) {
         None => None,
         Some((api, listeners)) => {
             let config = MasterConfig {
@@ -166,7 +166,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let system =
         (role == NodeRole::Master).then(|| Arc::new(streams::InitClient::new(&config.data_dir)));
     let parts = Components { master: master.clone(), agent: agents.clone(), system };
-    let answering = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), parts));
+    let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), parts));
     let agent = match role {
         NodeRole::Master => None,
         NodeRole::Full | NodeRole::Agent => {
@@ -177,7 +177,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Some(agent)
         }
     };
-    let relay = match (door, &agent) {
+    let relay = match (pending_api, &agent) {
         (Some((api, listeners)), Some(_)) => Some(Relay::start(RelayConfig {
             api,
             listeners,
@@ -194,11 +194,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     bootstrap::consume(&config, &announcement.cluster);
     let announced = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
-    let page = match streams::runs_from_image() {
+    let web_ui_announcement = match streams::runs_from_image() {
         true => finder.announce_web_ui(&config.name, http).await,
         false => None,
     };
-    bootstrap::withdraw_candidacy_later(standing);
+    bootstrap::withdraw_candidacy_later(candidacy);
     crate::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
 
     let failed = async {
@@ -209,12 +209,12 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     let outvoted = async {
         match &master {
-            Some(master) => bootstrap::superseded(master, &finder, &own).await,
+            Some(master) => bootstrap::superseded(master, &finder, &local_id).await,
             None => std::future::pending().await,
         }
     };
     let mut anew = false;
-    let ended = tokio::select! {
+    let result = tokio::select! {
         () = signals.received() => Ok(()),
         reason = failed => Err(anyhow::anyhow!("the replicated log stopped: {reason}")),
         () = cloned(&endpoint) => Err(reset_identity::mark_cloned(&config.data_dir)),
@@ -225,14 +225,14 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Ok(())
         }
     };
-    drop((announced, page));
+    drop((announced, web_ui_announcement));
     if let Some(relay) = relay {
         relay.stop().await;
     }
     if let Some(agent) = agent {
         agent.stop(&config).await;
     }
-    answering.abort();
+    accept_task.abort();
     following.abort();
     if let Some(master) = master {
         master.stop().await;
@@ -241,7 +241,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     if anew {
         return Err(bootstrap::reexec(&seen_file));
     }
-    ended.map(|()| 0)
+    result.map(|()| 0)
 }
 
 /// Loads this node's key, generating it on the first start.
@@ -262,7 +262,7 @@ fn endpoint(port: Port, key: &NodeKey) -> Result<Endpoint> {
 /// Resolves when the cluster reports that another host is using this node's key.
 async fn cloned(endpoint: &Endpoint) {
     let mut verdict = endpoint.dismissal();
-    if verdict.wait_for(|said| *said == Some(Dismissal::Cloned)).await.is_err() {
+    if verdict.wait_for(|dismissal| *dismissal == Some(Dismissal::Cloned)).await.is_err() {
         std::future::pending().await
     }
 }

@@ -33,23 +33,23 @@ pub struct Restore {
 }
 
 /// `bramble restore`: restores a backup with this node as the only master.
-pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Result<u8> {
+pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let damaged = damaged_master(data_dir)?;
-    let backup = match (&asked.file, &damaged) {
+    let backup = match (&options.file, &damaged) {
         (Some(file), _) => {
             let bytes = read(file)?;
             let (header, sealed) = is_sealed(&bytes)?;
-            confirm(asked.yes, &header.cluster_id, header.made_at)?;
-            let given = asked.passphrase_file.as_deref();
-            let passphrase = if sealed { passphrase::read(given, false).await? } else { None };
+            confirm(options.yes, &header.cluster_id, header.made_at)?;
+            let passphrase_file = options.passphrase_file.as_deref();
+            let passphrase = if sealed { passphrase::read(passphrase_file, false).await? } else { None };
             backup::open(&bytes, passphrase.as_ref())?
         }
         (None, Some(identity)) => {
             let backup = AutomaticBackups::of(data_dir, &identity.key).newest();
             let backup = backup
                 .context("this master has no intact automatic backup. Specify a backup FILE")?;
-            confirm(asked.yes, &backup.cluster_id, backup.made_at)?;
+            confirm(options.yes, &backup.cluster_id, backup.made_at)?;
             backup
         }
         (None, None) => bail!("specify a FILE created by `bramble backup`"),
@@ -177,17 +177,17 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
 /// Locks a master's data directory and returns whether the master was running. A running master
 /// without a leader is stopped, while its apps keep running. It is stopped here rather than by the
 /// user, because systemd could otherwise restart it before the data is changed.
-async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirLock, bool)> {
+async fn claim_leaderless(config: &NodeConfig, local_id: &NodeId) -> Result<(DataDirLock, bool)> {
     let claimed = directories::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
         return Ok((claimed?, false));
     };
     let client = Client::new(target);
     // With a wrong --run-dir, the socket belongs to another node.
-    if client.get("/v1/bramble/node").await?["id"] != own.as_str() {
+    if client.get("/v1/bramble/node").await?["id"] != local_id.as_str() {
         return Ok((claimed?, false));
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         let status = match client.get("/v1/bramble/status").await {
             // A master that has lost its log cannot serve the cluster status.
@@ -197,7 +197,7 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirL
         if let Some(leader) = status["leader"].as_str() {
             bail!("nothing to recover: {leader} is the cluster's leader");
         }
-        if begun.elapsed() >= ELECTION_TIMEOUT {
+        if started_at.elapsed() >= ELECTION_TIMEOUT {
             return Ok((down::stop_node(config, false).await?, true));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -54,11 +54,11 @@ impl PeerFinder {
         cluster: Option<String>,
         quic: SocketAddr,
     ) -> Result<Self> {
-        let seen = std::fs::read_to_string(seen_file).unwrap_or_default();
-        let seen: Vec<SocketAddr> =
-            seen.lines().filter_map(|line| line.trim().parse().ok()).take(ADDRESSES_MAX).collect();
+        let cached = std::fs::read_to_string(seen_file).unwrap_or_default();
+        let cached: Vec<SocketAddr> =
+            cached.lines().filter_map(|line| line.trim().parse().ok()).take(ADDRESSES_MAX).collect();
         // The address added last is tried first.
-        seen.into_iter().rev().for_each(|address| directory.seed(address));
+        cached.into_iter().rev().for_each(|address| directory.seed(address));
         let mut tasks = Vec::new();
         if let Some(seed) = seed {
             split_address(seed).context("--join")?;
@@ -89,8 +89,8 @@ impl PeerFinder {
                 Err(error) => tracing::warn!(%error, "failed to browse mDNS"),
             }
         }
-        let asked = watch::Sender::default();
-        Ok(Self { directory, cluster, discovery, tasks, probes: asked })
+        let probes = watch::Sender::default();
+        Ok(Self { directory, cluster, discovery, tasks, probes })
     }
 
     /// Returns whether mDNS is available to discover more nodes.
@@ -119,12 +119,12 @@ impl PeerFinder {
 
     /// Records that a peer proved its cluster membership but could not admit this node.
     pub fn record_cluster_found(&self) {
-        self.probes.send_modify(|asked| asked.found_cluster = true);
+        self.probes.send_modify(|probes| probes.found_cluster = true);
     }
 
     /// Records that all known addresses have been tried once more.
     pub fn record_round(&self) {
-        self.probes.send_modify(|asked| asked.rounds += 1);
+        self.probes.send_modify(|probes| probes.rounds += 1);
     }
 
     pub fn directory(&self) -> &Arc<Directory> {
@@ -133,10 +133,10 @@ impl PeerFinder {
 
     /// Announces this node over mDNS and starts ignoring nodes of other clusters. A failure is not
     /// fatal: the node also runs without multicast.
-    pub async fn announce(&self, own: Announcement) -> Option<AnnouncementGuard> {
+    pub async fn announce(&self, announcement: Announcement) -> Option<AnnouncementGuard> {
         // A node never changes its cluster.
-        let _ = self.cluster.set(own.cluster.clone());
-        match self.discovery.as_ref()?.announce(own).await {
+        let _ = self.cluster.set(announcement.cluster.clone());
+        match self.discovery.as_ref()?.announce(announcement).await {
             Ok(announced) => Some(announced),
             Err(error) => {
                 tracing::warn!(%error, "failed to announce this node over mDNS; other nodes need --join");
@@ -169,17 +169,17 @@ impl Drop for PeerFinder {
 /// Periodically resolves the `--join` name and records its addresses in the directory. The name may
 /// not resolve until the network is up or the other node is running, and its address may change.
 async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot::Sender<()>) {
-    let (mut attempted, mut known) = (Some(attempted), None);
+    let (mut attempted, mut previous) = (Some(attempted), None);
     loop {
         let result = resolve_address(&seed).await.map_err(|error| error.to_string());
         let result: Result<BTreeSet<SocketAddr>, String> = result.map(BTreeSet::from_iter);
         let pause = if result.is_ok() { RESOLVE_REFRESH } else { RESOLVE_RETRY };
         match &result {
-            _ if known.as_ref() == Some(&result) => {}
+            _ if previous.as_ref() == Some(&result) => {}
             Ok(addresses) => addresses.iter().rev().for_each(|address| directory.seed(*address)),
             Err(error) => tracing::warn!(join = seed, "{error}; retrying"),
         }
-        known = Some(result);
+        previous = Some(result);
         attempted.take();
         tokio::time::sleep(pause).await;
     }
@@ -187,7 +187,7 @@ async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot
 
 async fn follow(mut browse: Browse, directory: Arc<Directory>, cluster: Arc<OnceLock<String>>) {
     while let Some(found) = browse.next().await {
-        if cluster.get().is_some_and(|own| *own != found.cluster) {
+        if cluster.get().is_some_and(|local_cluster| *local_cluster != found.cluster) {
             continue;
         }
         // Iterate in reverse: `found` lists the best address first, but the address recorded last

@@ -104,9 +104,9 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("bramble-clone-{}", std::process::id()));
         std::fs::create_dir_all(bootstrap::identity_dir(&dir)).expect("made");
         check(&dir).expect("no mark yet");
-        let told = mark_cloned(&dir).to_string();
-        assert!(told.contains("reset-identity"), "{told}");
-        assert_eq!(check(&dir).expect_err("marked").to_string(), told);
+        let error = mark_cloned(&dir).to_string();
+        assert!(error.contains("reset-identity"), "{error}");
+        assert_eq!(check(&dir).expect_err("marked").to_string(), error);
         std::fs::remove_dir_all(&dir).expect("removed");
     }
 }

@@ -45,15 +45,15 @@ struct Report {
     kept: Vec<String>,
 }
 
-pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> Result<u8> {
+pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -> Result<u8> {
     let mut directories = vec![(config.run_dir.clone(), &RUN_MARKS[..])];
-    if !asked.keep_data {
+    if !options.keep_data {
         directories.push((config.data_dir.clone(), &DATA_MARKS[..]));
     }
     for (directory, marks) in &directories {
         check(directory, marks)?;
     }
-    if !asked.yes && !confirm(&config, asked).await? {
+    if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
     }
     let mut report = Report::default();
@@ -80,11 +80,11 @@ pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> 
     for (directory, _) in directories {
         remove(&directory, &mut report)?;
     }
-    if asked.keep_data && config.data_dir.exists() {
+    if options.keep_data && config.data_dir.exists() {
         report.kept.push(format!("{} (--keep-data)", config.data_dir.display()));
     }
     if managed {
-        remove_unit(asked.keep_data, &mut report)?;
+        remove_unit(options.keep_data, &mut report)?;
     }
     list_leftovers(&mut report);
     print_report(&report, as_json)?;
@@ -93,25 +93,25 @@ pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> 
 
 /// Checks that a directory is safe to remove. A missing directory is not an error.
 fn check(directory: &Path, marks: &[&str]) -> Result<()> {
-    let shown = directory.display();
+    let display_path = directory.display();
     let real = match directory.canonicalize() {
         Ok(real) => real,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error).with_context(|| format!("failed to resolve {shown}")),
+        Err(error) => return Err(error).with_context(|| format!("failed to resolve {display_path}")),
     };
     let mut entries =
-        std::fs::read_dir(&real).with_context(|| format!("failed to list {shown}"))?;
+        std::fs::read_dir(&real).with_context(|| format!("failed to list {display_path}"))?;
     let empty = entries.next().is_none();
     let ours = marks.iter().any(|mark| real.join(mark).exists());
     if PROTECTED_DIRS.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
-        bail!("{shown} is not a bramble directory; nothing was removed");
+        bail!("{display_path} is not a bramble directory; nothing was removed");
     }
     let mounts =
         std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     // Mounts of running tasks are in their own namespaces, so they do not appear in this table.
     match mounted_below(&mounts, &real) {
         Some(mount) => bail!(
-            "{mount} is mounted below {shown}, and its files would be lost; unmount it first. \
+            "{mount} is mounted below {display_path}, and its files would be lost; unmount it first. \
              Nothing was removed"
         ),
         None => Ok(()),
@@ -130,8 +130,8 @@ fn mounted_below(mounts: &str, directory: &Path) -> Option<String> {
 }
 
 /// Prompts the user for confirmation.
-async fn confirm(config: &NodeConfig, asked: UninstallOptions) -> Result<bool> {
-    let data = match asked.keep_data {
+async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool> {
+    let data = match options.keep_data {
         true => format!(
             "{} is preserved, so `bramble up` restarts the same node.",
             config.data_dir.display()
@@ -143,15 +143,15 @@ async fn confirm(config: &NodeConfig, asked: UninstallOptions) -> Result<bool> {
             config.data_dir.display()
         ),
     };
-    let question = format!(
+    let prompt = format!(
         "This stops bramble and all apps on this host, and removes everything bramble \
          created.\n{data}\n"
     );
     if !stdin().is_terminal() {
-        bail!("{}Rerun with --yes to confirm.", question.replace('\n', " "));
+        bail!("{}Rerun with --yes to confirm.", prompt.replace('\n', " "));
     }
     let mut out = stderr();
-    write!(out, "{question}Continue? (yes/no) ")
+    write!(out, "{prompt}Continue? (yes/no) ")
         .and_then(|()| out.flush())
         .context("failed to write the prompt")?;
     let typed = tokio::task::spawn_blocking(|| {
@@ -196,7 +196,7 @@ impl CgroupParent {
 }
 
 fn remove(directory: &Path, report: &mut Report) -> Result<()> {
-    let shown = directory.display();
+    let display_path = directory.display();
     let removed = match std::fs::remove_dir_all(directory) {
         // The directory is a mount point (a disk, or a mount created by systemd). Its contents have
         // been removed, but the directory itself remains.
@@ -204,8 +204,8 @@ fn remove(directory: &Path, report: &mut Report) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed,
     };
-    removed.with_context(|| format!("failed to remove {shown}"))?;
-    report.removed.push(shown.to_string());
+    removed.with_context(|| format!("failed to remove {display_path}"))?;
+    report.removed.push(display_path.to_string());
     Ok(())
 }
 
@@ -259,8 +259,8 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
 
 /// Lists the files that are not removed: the binary and the administrator's configuration.
 fn list_leftovers(report: &mut Report) {
-    if let Ok(program) = std::env::current_exe() {
-        report.kept.push(program.display().to_string());
+    if let Ok(binary) = std::env::current_exe() {
+        report.kept.push(binary.display().to_string());
     }
     if Path::new("/etc/bramble").exists() {
         report.kept.push("/etc/bramble".into());
@@ -272,7 +272,7 @@ fn print_report(report: &Report, as_json: bool) -> Result<()> {
         return print_json(&json!({ "removed": report.removed, "kept": report.kept }));
     }
     let line = |what: &str, all: &[String]| -> String {
-        all.iter().map(|one| format!("{what} {one}\n")).collect()
+        all.iter().map(|item| format!("{what} {item}\n")).collect()
     };
     print(&(line("removed", &report.removed) + &line("left   ", &report.kept)))
 }
@@ -298,8 +298,8 @@ mod tests {
         check(path, &DATA_MARKS).expect("an empty one holds nothing");
         check(&path.join("absent"), &DATA_MARKS).expect("one that is not there, neither");
         std::fs::write(path.join("thesis.tex"), "").expect("written");
-        let refused = check(path, &DATA_MARKS).expect_err("somebody's").to_string();
-        assert!(refused.contains("not a bramble directory"), "{refused}");
+        let error = check(path, &DATA_MARKS).expect_err("somebody's").to_string();
+        assert!(error.contains("not a bramble directory"), "{error}");
         std::fs::write(path.join("lock"), "").expect("written");
         check(path, &DATA_MARKS).expect("a node's");
         for never in PROTECTED_DIRS.iter().filter(|path| Path::new(path).exists()) {

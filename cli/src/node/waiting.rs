@@ -31,10 +31,10 @@ impl JoinProgress {
         }
     }
 
-    /// Logs why the node is waiting. `nobody`: no address is known. `strangers`: the responding
+    /// Logs why the node is waiting. `no_nodes`: no address is known. `strangers`: the responding
     /// nodes have a different CA than the token.
-    pub fn log(&mut self, nobody: bool, strangers: bool) {
-        if nobody && !self.logged_discovery {
+    pub fn log(&mut self, no_nodes: bool, strangers: bool) {
+        if no_nodes && !self.logged_discovery {
             self.logged_discovery = true;
             tracing::info!(
                 "waiting to discover a cluster node over mDNS; use --join HOST:PORT to \
@@ -44,8 +44,8 @@ impl JoinProgress {
         let why = if strangers { OTHER_CLUSTER_HINT } else { NO_NODE_HINT };
         // After a power outage, other nodes may start responding only after the first warning, so
         // log the new reason immediately.
-        let news = strangers && self.warned == Some(NO_NODE_HINT);
-        if news || self.next <= Instant::now() {
+        let reason_changed = strangers && self.warned == Some(NO_NODE_HINT);
+        if reason_changed || self.next <= Instant::now() {
             self.next = Instant::now() + HINT_INTERVAL;
             self.warned = Some(why);
             tracing::warn!("still waiting: {why}");

@@ -179,7 +179,7 @@ fn secrets_and_files_come_from_the_cluster() {
 
 #[test]
 fn differences_from_docker_are_noted_with_their_location() {
-    for (keys, words) in [
+    for (keys, fragments) in [
         ("build: .", vec!["services.a.build", "docker save x"]),
         ("env_file: [.env]", vec!["services.a.env_file", "docker compose config"]),
         (
@@ -202,7 +202,7 @@ fn differences_from_docker_are_noted_with_their_location() {
         ("volumes: [./a.log:/a.log]", vec!["./a.log", "ignored"]),
         ("healthcheck: {test: x}", vec!["health check of a"]),
     ] {
-        noted(&one(keys).1, &words);
+        noted(&one(keys).1, &fragments);
     }
 }
 
@@ -220,7 +220,7 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
     assert_eq!(found["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"], "10.9.0.0/16 ::1");
     let (found, _) = translate(&[uses, "http.middlewares.guard.compress=true"]);
     assert_eq!(found["labels"]["HAPROXY_0_VHOST"], "a.com");
-    for (labels, named) in [
+    for (labels, fragment) in [
         (&["enable=false"][..], "traefik.enable"),
         (&[uses], "defined outside"),
         (&[uses, "http.middlewares.guard.basicauth.users=ann:$$apr1$$s$$h"], "openssl passwd"),
@@ -231,7 +231,7 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
     ] {
         let (found, done) = translate(labels);
         assert!(found["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {found}");
-        noted(&done, &["a.com is not published", named]);
+        noted(&done, &["a.com is not published", fragment]);
     }
 }
 

@@ -31,9 +31,9 @@ fn all_format_versions_are_read() {
         linked.apps[0]["container"]["docker"]["parameters"],
         names["container"]["docker"]["parameters"]
     );
-    let wanted = |name: &str| (name == "COMPOSE_PROFILES").then(|| "debug,x".to_string());
+    let lookup_env = |name: &str| (name == "COMPOSE_PROFILES").then(|| "debug,x".to_string());
     let text = "name: my_shop\nservices: {a: {image: x, profiles: [debug]}}";
-    assert_eq!(compose(text, "", &wanted).unwrap().apps[0]["id"], "/my-shop/a");
+    assert_eq!(compose(text, "", &lookup_env).unwrap().apps[0]["id"], "/my-shop/a");
 }
 
 #[test]
@@ -113,9 +113,9 @@ fn every_error_reports_its_location() {
 fn large_files_take_little_time() {
     let start = Instant::now();
     let names = (0..100).map(|n| format!("  a{n}: {{image: x, expose: [{}]}}\n", n + 1));
-    let whole = format!("services:\n{}", names.collect::<String>());
-    assert_eq!(translate(&whole).unwrap().apps.len(), 100);
-    refused(translate(&format!("{whole}  b: {{image: x}}")), "101 services", "1 to 100");
+    let document = format!("services:\n{}", names.collect::<String>());
+    assert_eq!(translate(&document).unwrap().apps.len(), 100);
+    refused(translate(&format!("{document}  b: {{image: x}}")), "101 services", "1 to 100");
     let big = format!(
         "x: &x {}\nservices: {{a: {{image: x, labels: [{}]}}}}",
         "y".repeat(9999),

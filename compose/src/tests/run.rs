@@ -182,7 +182,7 @@ fn shell_variables_and_local_paths_are_noted() {
 
 #[test]
 fn differences_from_docker_are_noted() {
-    for (line, words) in [
+    for (line, fragments) in [
         ("docker run -d -p 8080:80 x", vec!["8080:80", "API", "--http"]),
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
         ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
@@ -204,12 +204,12 @@ fn differences_from_docker_are_noted() {
         ("docker run -d postgres", vec!["postgres", "data is lost"]),
         ("docker run -d --network container:vpn x", vec!["instances is set to 0", "pod"]),
     ] {
-        noted(&one(line).1, &words);
+        noted(&one(line).1, &fragments);
     }
     let local = one("docker run -d -p 127.0.0.1:81:80 x").0;
     let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
-    let door = json!({ "containerPort": 80, "servicePort": 81, "labels": cluster });
-    assert_eq!(local["container"]["portMappings"], json!([door]));
+    let port_mapping = json!({ "containerPort": 80, "servicePort": 81, "labels": cluster });
+    assert_eq!(local["container"]["portMappings"], json!([port_mapping]));
 }
 
 #[test]
@@ -236,9 +236,9 @@ fn containers_in_one_input_reach_each_other() {
 
 #[test]
 fn split_arguments_are_not_expanded_again() {
-    let words = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
+    let args = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
     let want = app("/a", "x", json!({ "env": { "A": "$B `c`" }, "args": ["-p", "1"] }));
-    assert_eq!(run_words(&words).unwrap().apps, [want]);
+    assert_eq!(run_words(&args).unwrap().apps, [want]);
     refused(run_words(&[]), "nothing", "has no image");
 }
 

@@ -8,24 +8,24 @@ use proptest::prelude::*;
 /// `v` is a voter, `l` a learner and `o` a non-member. Masters are ready unless followed by `?`
 /// (unsure) or `!` (gone). A leading `-` means no longer admitted.
 fn parse_masters(text: &str) -> Vec<MasterStatus> {
-    let words = text.split_whitespace().enumerate();
-    words
-        .map(|(number, word)| {
-            let admitted = !word.starts_with('-');
-            let word = word.trim_start_matches('-');
-            let standing = match word.chars().next().map(|c| c.to_ascii_lowercase()) {
+    let tokens = text.split_whitespace().enumerate();
+    tokens
+        .map(|(number, token)| {
+            let admitted = !token.starts_with('-');
+            let token = token.trim_start_matches('-');
+            let raft_role = match token.chars().next().map(|c| c.to_ascii_lowercase()) {
                 Some('v') => RaftRole::Voter,
                 Some('l') => RaftRole::Learner,
                 _ => RaftRole::NonMember,
             };
-            let liveness = match word.chars().last() {
+            let liveness = match token.chars().last() {
                 Some('?') => Liveness::Unsure,
                 Some('!') => Liveness::Gone,
                 _ => Liveness::Ready,
             };
             MasterStatus {
                 id: NodeId::new(number.to_string()),
-                raft_role: standing,
+                raft_role: raft_role,
                 liveness,
                 admitted,
             }
@@ -93,21 +93,21 @@ fn every_situation_has_its_next_change() {
 }
 
 fn masters() -> impl Strategy<Value = Vec<MasterStatus>> {
-    let one = (
+    let master_strategy = (
         prop_oneof![Just(RaftRole::NonMember), Just(RaftRole::Learner), Just(RaftRole::Voter)],
         prop_oneof![Just(Liveness::Ready), Just(Liveness::Unsure), Just(Liveness::Gone)],
         prop::bool::weighted(0.85),
     );
-    prop::collection::vec(one, 0..8).prop_map(|others| {
+    prop::collection::vec(master_strategy, 0..8).prop_map(|others| {
         let leader = (RaftRole::Voter, Liveness::Ready, true);
         let all = [leader].into_iter().chain(others).enumerate();
-        let seen = |(number, (standing, liveness, admitted)): (usize, _)| MasterStatus {
+        let to_status = |(number, (raft_role, liveness, admitted)): (usize, _)| MasterStatus {
             id: NodeId::new(number.to_string()),
-            raft_role: standing,
+            raft_role: raft_role,
             liveness,
             admitted,
         };
-        all.map(seen).collect()
+        all.map(to_status).collect()
     })
 }
 
@@ -118,11 +118,11 @@ proptest! {
     /// one, and promote only masters that are ready.
     #[test]
     fn changes_end_and_never_lower_availability(start in masters()) {
-        let own = NodeId::new("0");
+        let leader_id = NodeId::new("0");
         let mut masters = start;
         for _ in 0..64 {
             let before = ids(&masters, |m| m.raft_role == RaftRole::Voter);
-            match next_change(&own, &masters) {
+            match next_change(&leader_id, &masters) {
                 None => {
                     let ready = candidates(&masters).len();
                     let lost = masters.iter().any(|m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
@@ -134,13 +134,13 @@ proptest! {
                     masters.iter_mut().find(|m| m.id == id).expect("known").raft_role = RaftRole::Learner;
                 }
                 Some(MembershipChange::Remove(id)) => {
-                    let gone = masters.iter_mut().find(|m| m.id == id).expect("known");
-                    prop_assert_eq!(gone.raft_role, RaftRole::Learner);
-                    gone.raft_role = RaftRole::NonMember;
+                    let removed = masters.iter_mut().find(|m| m.id == id).expect("known");
+                    prop_assert_eq!(removed.raft_role, RaftRole::Learner);
+                    removed.raft_role = RaftRole::NonMember;
                 }
                 Some(MembershipChange::SetVoters(voters)) => {
                     prop_assert!(!voters.is_empty());
-                    prop_assert!(voters.contains(&own));
+                    prop_assert!(voters.contains(&leader_id));
                     if before.len() % 2 == 1 {
                         prop_assert!(voters.len() % 2 == 1, "{before:?} -> {voters:?}");
                     }

@@ -72,10 +72,10 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
         if state.app_of(instance).is_some_and(App::wants_devices) {
             return DrainStatus::Device;
         }
-        let held: Vec<DeploymentId> =
+        let blocking: Vec<DeploymentId> =
             held_by(state, &instance.app_id).map(|d| d.id.clone()).collect();
-        if !held.is_empty() {
-            return DrainStatus::Deployments(held);
+        if !blocking.is_empty() {
+            return DrainStatus::Deployments(blocking);
         }
         verdicts.get(&instance.id).cloned().unwrap_or(DrainStatus::Migrating)
     };

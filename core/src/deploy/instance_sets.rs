@@ -56,9 +56,9 @@ impl<'a> InstanceSets<'a> {
             let side = if current { &mut sets.new } else { &mut sets.old };
             side.push(instance);
             // An old task is judged by the checks that it was started with.
-            let own = state.app_of(instance).or(app);
-            if let (Some(own), Some(task)) = (own, &instance.task)
-                && own.is_ready(task)
+            let instance_app = state.app_of(instance).or(app);
+            if let (Some(instance_app), Some(task)) = (instance_app, &instance.task)
+                && instance_app.is_ready(task)
                 && !state.is_unreachable(task)
             {
                 sets.serving.push(&instance.id);

@@ -61,10 +61,10 @@ impl<'a> Graph<'a> {
 
     /// Makes a node depend on each entry of `dependencies`: an app, or all apps of a group.
     fn needs(&mut self, group: &'a Group, node: Node<'a>, dependencies: &'a [AppId]) {
-        for named in dependencies {
-            let is_app = group.apps.contains_key(named);
+        for dependency in dependencies {
+            let is_app = group.apps.contains_key(dependency);
             let needed =
-                if is_app { Node::App(named.as_str()) } else { Node::Whole(named.as_str()) };
+                if is_app { Node::App(dependency.as_str()) } else { Node::Whole(dependency.as_str()) };
             self.edge(node, needed);
         }
     }

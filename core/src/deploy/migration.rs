@@ -48,25 +48,25 @@ pub(super) fn plan_migration<'a>(
     if app.is_resident() || app.wants_devices() {
         return None;
     }
-    let (mut wanted, cause) = migration_candidates(state, sets)?;
+    let (mut candidates, cause) = migration_candidates(state, sets)?;
     // After an interrupted change, instances of both configurations belong to the app.
     let all: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
     let tasks = all.iter().filter(|i| i.task.is_some()).count();
-    let good = u32::try_from(tasks - wanted.len()).unwrap_or(u32::MAX);
+    let good = u32::try_from(tasks - candidates.len()).unwrap_or(u32::MAX);
     // The plan already reserves capacity for pending instances and for instances that are still
     // missing.
     let have = count(&all);
-    let waiting = have.saturating_sub(good.saturating_add(count(&wanted)));
-    let asked = waiting.saturating_add(app.instances.saturating_sub(have));
-    let more = app.instances.saturating_sub(good.saturating_add(asked)).min(count(&wanted));
+    let waiting = have.saturating_sub(good.saturating_add(count(&candidates)));
+    let pending = waiting.saturating_add(app.instances.saturating_sub(have));
+    let more = app.instances.saturating_sub(good.saturating_add(pending)).min(count(&candidates));
     let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, more);
     // A task that fits nowhere else is neither stopped nor replaced, because a misplaced task is
     // better than none. Enough of them stay to reach the app's count together with its well-placed
     // and migrated tasks.
     let stay = app.instances.saturating_sub(good.saturating_add(promise.placed));
-    wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
-    let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
-    Some(Migration { migrating: wanted, staying, blockers: promise.blockers, all, cause })
+    candidates.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
+    let staying = candidates.split_off(candidates.len().saturating_sub(stay as usize));
+    Some(Migration { migrating: candidates, staying, blockers: promise.blockers, all, cause })
 }
 
 /// Returns the tasks that should migrate next, and the reason.
@@ -93,7 +93,7 @@ fn migration_candidates<'a>(
         sets.new.iter().copied().filter(|i| agent(i).is_some()).collect();
     let evens = |i: &Instance| i.task.as_ref().is_some_and(|task| task.rebalanced.is_some());
     match misplaced.iter().find(|i| !evens(i)) {
-        Some(one) => Some((vec![*one], Cause::Misplaced)),
+        Some(candidate) => Some((vec![*candidate], Cause::Misplaced)),
         None => Some((vec![*misplaced.first()?], Cause::Rebalance)),
     }
 }

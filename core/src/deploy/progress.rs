@@ -60,8 +60,8 @@ pub fn progress<'a>(deployment: &'a Deployment, state: &'a State) -> Vec<Progres
     let mut all: Vec<(usize, &DeploymentAction)> = Vec::new();
     for (at, step) in deployment.plan.steps.iter().enumerate() {
         for action in &step.actions {
-            match all.iter_mut().find(|(_, known)| known.app_id == action.app_id) {
-                Some(known) if known.0 < deployment.current_step as usize => *known = (at, action),
+            match all.iter_mut().find(|(_, existing)| existing.app_id == action.app_id) {
+                Some(existing) if existing.0 < deployment.current_step as usize => *existing = (at, action),
                 Some(_) => {}
                 None => all.push((at, action)),
             }
@@ -84,25 +84,25 @@ fn of_app<'a>(
         std::cmp::Ordering::Equal => stage(action.kind, rollout),
     };
     let sets = InstanceSets::of(state, app_id);
-    let wanted = sets.app.map_or(0, |app| app.instances);
+    let desired = sets.app.map_or(0, |app| app.instances);
     let original = deployment.original.apps.get(app_id);
-    let held = rollout.filter(|rollout| rollout.is_staged());
+    let staged = rollout.filter(|rollout| rollout.is_staged());
     let mut old = set(&sets, &sets.old);
     old.version = rollout.map(|r| r.stable).or(original.map(|app| app.version));
-    old.desired = held.map_or(0, |rollout| rollout.stable_instances);
+    old.desired = staged.map_or(0, |rollout| rollout.stable_instances);
     let mut new = set(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
-    new.desired = held.map_or(wanted, |rollout| rollout.desired_new_instances(wanted));
+    new.desired = staged.map_or(desired, |rollout| rollout.desired_new_instances(desired));
     // The green set receives traffic once it is promoted, and all traffic once it is fully ready.
     let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
-    new.live = !(second && held.is_some());
-    old.live = !second || held.is_some() || new.ready < new.desired;
+    new.live = !(second && staged.is_some());
+    old.live = !second || staged.is_some() || new.ready < new.desired;
     Progress { app_id, stage, old, new, stopping: sets.stopping, rollout }
 }
 
 fn stage(kind: ActionKind, rollout: Option<&Rollout>) -> Stage {
-    let trial = rollout.map(|rollout| (rollout.kind, rollout.phase));
-    match (kind, trial) {
+    let rollout_state = rollout.map(|rollout| (rollout.kind, rollout.phase));
+    match (kind, rollout_state) {
         (ActionKind::Start, _) => Stage::Starting,
         (ActionKind::Stop, _) => Stage::Stopping,
         (ActionKind::Scale, _) => Stage::Scaling,

@@ -62,13 +62,13 @@ pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
     let over = |task: &Task| {
         task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS) <= now)
     };
-    let held = |app_id| held_by(state, app_id).next().is_some();
+    let is_locked = |app_id| held_by(state, app_id).next().is_some();
     let moving = state.instances.values().filter(|i| i.goal == Goal::Running);
     let some = state.rebalanced().next().is_some();
     let moving = moving.filter(|_| some).filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
     let moving = moving.filter(|(_, task)| task.rebalanced.is_some());
-    let ended = moving.filter(|(app_id, task)| over(task) || held(*app_id));
-    let ids: Vec<TaskId> = ended.map(|(_, task)| task.id.clone()).collect();
+    let finished = moving.filter(|(app_id, task)| over(task) || is_locked(*app_id));
+    let ids: Vec<TaskId> = finished.map(|(_, task)| task.id.clone()).collect();
     let chunks = ids.chunks(INSTANCES_PER_COMMAND_MAX);
     chunks.map(|ids| Command::EndRebalance { task_ids: ids.to_vec() }).collect()
 }
@@ -124,8 +124,8 @@ impl<'a> ClusterView<'a> {
         let totals: BTreeMap<&AgentId, Resources> = open.map(|a| (&a.id, a.total)).collect();
         let mut used: BTreeMap<&AgentId, Resources> = BTreeMap::new();
         // Instances that are stopping count as gone.
-        let stays = |i: &&Instance| i.goal == Goal::Running;
-        let tasks = state.instances.values().filter(stays).filter_map(|i| i.task.as_ref());
+        let should_run = |i: &&Instance| i.goal == Goal::Running;
+        let tasks = state.instances.values().filter(should_run).filter_map(|i| i.task.as_ref());
         for task in tasks.filter(|task| task.misplaced.is_none()) {
             let sum = used.entry(&task.agent_id).or_default();
             *sum = sum.plus(&task.resources);
@@ -151,8 +151,8 @@ impl<'a> ClusterView<'a> {
     /// destination.
     fn to_spread(&self) -> Option<TaskId> {
         let gap = |app: &SettledApp<'_>, from: &AgentId| {
-            let least = self.targets.iter().map(|to| app.on(to)).min()?;
-            app.on(from).checked_sub(least)
+            let min_count = self.targets.iter().map(|to| app.on(to)).min()?;
+            app.on(from).checked_sub(min_count)
         };
         let mut uneven: Vec<(u32, &SettledApp<'a>, &AgentId)> = Vec::new();
         for app in &self.apps {
@@ -184,7 +184,7 @@ impl<'a> ClusterView<'a> {
         let mut candidates: Vec<(&SettledApp<'a>, &Instance, &Task)> = Vec::new();
         for (from, _) in &sources {
             // Try the largest tasks first, to minimize the number of moves.
-            let mut here: Vec<(&SettledApp<'a>, &Instance, &Task)> = self
+            let mut on_agent: Vec<(&SettledApp<'a>, &Instance, &Task)> = self
                 .apps
                 .iter()
                 .filter_map(|app| {
@@ -192,10 +192,10 @@ impl<'a> ClusterView<'a> {
                     found.map(|(instance, task)| (app, *instance, *task))
                 })
                 .collect();
-            here.sort_by_key(|(app, _, task)| {
+            on_agent.sort_by_key(|(app, _, task)| {
                 (Reverse(load(&task.resources, &self.totals[from])), &app.app.id)
             });
-            candidates.extend(here);
+            candidates.extend(on_agent);
         }
         let found = candidates.into_iter().take(CANDIDATES_MAX);
         found
@@ -207,13 +207,13 @@ impl<'a> ClusterView<'a> {
     fn relieves(&self, app: &SettledApp<'a>, instance: &Instance, task: &Task) -> bool {
         let Some(to) = self.plan.destination_of(app.app, instance) else { return false };
         let from = &task.agent_id;
-        let (Some(before), Some(there)) = (self.loads.get(from), self.loads.get(&to)) else {
+        let (Some(before), Some(target_load)) = (self.loads.get(from), self.loads.get(&to)) else {
             return false;
         };
         let less = load(&task.resources, &self.totals[from]);
         let more = load(&task.resources, &self.totals[&to]);
-        let gap = *before >= there.saturating_add(LOAD_GAP_PPM);
-        let stays_fuller = there.saturating_add(more) <= before.saturating_sub(less);
+        let gap = *before >= target_load.saturating_add(LOAD_GAP_PPM);
+        let stays_fuller = target_load.saturating_add(more) <= before.saturating_sub(less);
         let as_spread = app.on(&to) < app.on(from);
         self.targets.contains(&to) && gap && less > 0 && stays_fuller && as_spread
     }
@@ -230,8 +230,8 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a
         || !app.permissions().is_empty()
         || !allows_surge(app);
     let rests = sets.stopping == 0 && sets.old.is_empty();
-    let whole = count(&sets.new) == app.instances && sets.ready_count() == app.instances;
-    if bound || !rests || !whole || state.deployments_touching(&app.id).next().is_some() {
+    let fully_ready = count(&sets.new) == app.instances && sets.ready_count() == app.instances;
+    if bound || !rests || !fully_ready || state.deployments_touching(&app.id).next().is_some() {
         return None;
     }
     let mut instances: Vec<(&Instance, &Task)> =

@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
     let touched = touched(state);
     // One pass over all instances finds the few apps that need reconciling.
-    let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
+    let mut desired: BTreeMap<&AppId, u32> = BTreeMap::new();
     let active = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
     for instance in state.instances.values().filter(active) {
-        *wanted.entry(&instance.app_id).or_default() += 1;
+        *desired.entry(&instance.app_id).or_default() += 1;
     }
     let misplaced: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
-    let have = |id: &AppId| wanted.get(id).copied().unwrap_or_default();
+    let have = |id: &AppId| desired.get(id).copied().unwrap_or_default();
     let free = |id: &AppId| {
         !touched.contains(id) || (misplaced.contains(id) && held_by(state, id).next().is_none())
     };

@@ -31,9 +31,9 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
     let mut stop: Vec<InstanceId> = waiting.iter().map(|i| i.id.clone()).collect();
     stop.extend(stop_candidates(app, sets, &placed, old_surplus));
     stop.extend(stop_candidates(app, sets, &sets.new, new_surplus));
-    let taken = new.saturating_add(count(&placed)).saturating_add(sets.stopping);
-    let room = bounds.max_capacity.saturating_sub(taken);
-    let add = app.instances.saturating_sub(new).min(room);
+    let used = new.saturating_add(count(&placed)).saturating_add(sets.stopping);
+    let headroom = bounds.max_capacity.saturating_sub(used);
+    let add = app.instances.saturating_sub(new).min(headroom);
     let done =
         new == app.instances && new_proven == new && sets.old.is_empty() && sets.stopping == 0;
     Moves { add, stop, done, ..Moves::default() }
@@ -47,11 +47,11 @@ pub(super) fn stop_candidates<'a>(
     instances: &[&'a Instance],
     surplus: u32,
 ) -> impl Iterator<Item = InstanceId> + use<'a> {
-    let mut order = instances.to_vec();
-    order.sort_by_key(|i| {
+    let mut sorted = instances.to_vec();
+    sorted.sort_by_key(|i| {
         let state = (sets.serves(&i.id), sets.is_ready(i), is_well_placed(i));
         (state, age_order(app, i), &i.id)
     });
-    order.truncate(surplus as usize);
-    order.into_iter().map(|i| i.id.clone())
+    sorted.truncate(surplus as usize);
+    sorted.into_iter().map(|i| i.id.clone())
 }

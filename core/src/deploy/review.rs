@@ -75,12 +75,12 @@ pub fn roll_back_overdue(
 pub fn next_proven(state: &State, now: Time) -> Option<Time> {
     let actions = state.deployments.values().flat_map(|deployment| deployment.current_actions());
     let restarts = actions.filter(|action| action.kind == ActionKind::Restart);
-    let moments = restarts.flat_map(|action| {
+    let deadlines = restarts.flat_map(|action| {
         let app = state.apps.get(&action.app_id).map(|record| &record.app);
         let tasks = state.instances_of(&action.app_id).filter_map(|i| i.task.as_ref());
         tasks.filter_map(move |task| state.proven_at(app?, task))
     });
-    moments.filter(|at| *at > now).min()
+    deadlines.filter(|at| *at > now).min()
 }
 
 /// Returns the earliest deadline, including past ones. Nothing else wakes the deployer for it.

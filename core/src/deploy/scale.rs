@@ -23,10 +23,10 @@ pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Mov
     // A single-instance app starts its next task only after the previous task has exited.
     let still_there = if app.is_single_instance() { sets.stopping } else { 0 };
     // The app's bounds apply during a migration, so a stopping task counts until it has exited.
-    let room = match sets.leaving {
+    let headroom = match sets.leaving {
         false => u32::MAX,
         true => Bounds::of(app).max_capacity.saturating_sub(have.saturating_add(sets.stopping)),
     };
-    let add = app.instances.saturating_sub(have.saturating_add(still_there)).min(room);
+    let add = app.instances.saturating_sub(have.saturating_add(still_there)).min(headroom);
     Moves { add, stop: choose_to_stop(state, app, sets, surplus), ..Moves::default() }
 }

@@ -33,10 +33,10 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
         free
     });
 
-    let taken = sets.desired_count().saturating_add(sets.stopping);
-    let room = bounds.max_capacity.saturating_sub(taken);
-    let add = fresh.saturating_sub(count(&sets.new)).min(room);
-    let add_stable = stable_wanted.saturating_sub(count(&stable)).min(room - add);
+    let used = sets.desired_count().saturating_add(sets.stopping);
+    let headroom = bounds.max_capacity.saturating_sub(used);
+    let add = fresh.saturating_sub(count(&sets.new)).min(headroom);
+    let add_stable = stable_wanted.saturating_sub(count(&stable)).min(headroom - add);
     Moves { add, add_stable, stop, ..Moves::default() }
 }
 

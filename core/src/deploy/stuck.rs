@@ -23,11 +23,11 @@ pub fn next_stuck(state: &State) -> Option<Time> {
 }
 
 fn launching(state: &State) -> impl Iterator<Item = (&Instance, Time)> {
-    let wanted = state.instances.values().filter(|i| i.goal == Goal::Running);
-    wanted.filter_map(|instance| {
+    let desired = state.instances.values().filter(|i| i.goal == Goal::Running);
+    desired.filter_map(|instance| {
         let task = instance.task.as_ref()?;
         let starts = matches!(task.state, TaskState::Staging | TaskState::Starting);
-        let heard = task.staged_at.max(instance.since);
-        starts.then(|| (instance, heard.plus_ms(LAUNCH_TIMEOUT_MS)))
+        let launched_at = task.staged_at.max(instance.since);
+        starts.then(|| (instance, launched_at.plus_ms(LAUNCH_TIMEOUT_MS)))
     })
 }

@@ -194,7 +194,7 @@ fn instances_stop_in_order_of_preference() {
         ("staging", 9, Some((Staging, 5)), "n1"),
         ("waiting", 9, None, "n1"),
     ];
-    let order = |app: App, rows: &[Row], count| {
+    let stop_order = |app: App, rows: &[Row], count| {
         let state = state_with(app.clone(), rows);
         let sets = InstanceSets::of(&state, &app.id);
         let chosen = choose_to_stop(&state, &app, &sets, count);
@@ -205,11 +205,11 @@ fn instances_stop_in_order_of_preference() {
     app.last_config_change = Time(5);
     app.version = Time(9);
     let first = ["waiting", "away", "staging", "starting", "run-old"];
-    assert_eq!(order(app.clone(), rows, 9), [&first[..], &["run-late", "run-early"]].concat());
-    assert_eq!(order(app.clone(), rows, 3), ["waiting", "away", "staging"]);
-    assert!(order(app.clone(), rows, 0).is_empty());
+    assert_eq!(stop_order(app.clone(), rows, 9), [&first[..], &["run-late", "run-early"]].concat());
+    assert_eq!(stop_order(app.clone(), rows, 3), ["waiting", "away", "staging"]);
+    assert!(stop_order(app.clone(), rows, 0).is_empty());
     app.kill_selection = KillSelection::OldestFirst;
-    assert_eq!(order(app.clone(), rows, 9), [&first[..], &["run-early", "run-late"]].concat());
+    assert_eq!(stop_order(app.clone(), rows, 9), [&first[..], &["run-early", "run-late"]].concat());
 
     // GROUP_BY: racks stay even, whatever the ages are.
     app.constraints =
@@ -221,7 +221,7 @@ fn instances_stop_in_order_of_preference() {
         ("b4", 9, Some((Running, 4)), "n2"),
         ("b5", 9, Some((Running, 5)), "n2"),
     ];
-    assert_eq!(order(app, rows, 4), ["b3", "a1", "b4", "a2"]);
+    assert_eq!(stop_order(app, rows, 4), ["b3", "a1", "b4", "a2"]);
 }
 
 /// A step finishes only when its new tasks pass their readiness checks (Marathon's contract,

@@ -16,23 +16,23 @@ pub fn unreachable_commands(
     now: Time,
     waited: &dyn Fn(&AgentId) -> bool,
 ) -> Vec<Command> {
-    let (mut inactive, mut gone) = (Vec::new(), Vec::new());
+    let (mut inactive, mut expunged) = (Vec::new(), Vec::new());
     let mut served: BTreeMap<&AppId, bool> = BTreeMap::new();
-    for (instance, patience) in state.unreachable_instances() {
+    for (instance, toleration) in state.unreachable_instances() {
         let id = instance.id.clone();
         let leased = state.app_of(instance).is_some_and(App::is_single_instance);
-        let over = patience.expunge.is_some_and(|at| at <= now);
+        let over = toleration.expunge.is_some_and(|at| at <= now);
         if over && leased {
             let agent = instance.task.as_ref().map(|task| &task.agent_id);
             if agent.is_none_or(waited) {
-                gone.push(id);
+                expunged.push(id);
             }
         } else if over
             && (instance.goal != Goal::Running
                 || *served.entry(&instance.app_id).or_insert_with_key(|id| is_served(state, id)))
         {
-            gone.push(id);
-        } else if patience.inactive.is_some_and(|at| at <= now) && !state.is_inactive(&id) {
+            expunged.push(id);
+        } else if toleration.inactive.is_some_and(|at| at <= now) && !state.is_inactive(&id) {
             inactive.push(id);
         }
     }
@@ -41,7 +41,7 @@ pub fn unreachable_commands(
         chunks.map(command).collect::<Vec<_>>()
     };
     let mut commands = chunks(inactive, |ids| Command::Deactivate { ids });
-    commands.extend(chunks(gone, |ids| Command::Expunge { ids }));
+    commands.extend(chunks(expunged, |ids| Command::Expunge { ids }));
     commands
 }
 
@@ -58,8 +58,8 @@ fn is_served(state: &State, app_id: &AppId) -> bool {
 
 /// Returns the next time after `now` at which an instance becomes inactive or is expunged.
 pub fn next_unreachable_deadline(state: &State, now: Time) -> Option<Time> {
-    let moments = state
+    let deadlines = state
         .unreachable_instances()
-        .flat_map(|(_, patience)| [patience.inactive, patience.expunge]);
-    moments.flatten().filter(|at| *at > now).min()
+        .flat_map(|(_, toleration)| [toleration.inactive, toleration.expunge]);
+    deadlines.flatten().filter(|at| *at > now).min()
 }

@@ -27,9 +27,9 @@ impl Bounds {
             false => (app.upgrade.min_health_ppm.min(PPM), app.upgrade.max_over_ppm),
         };
         let n = u128::from(app.instances);
-        let whole = u128::from(PPM);
-        let min_healthy = (n * u128::from(min_ppm)).div_ceil(whole);
-        let max_capacity = n * (whole + u128::from(over_ppm)) / whole;
+        let scale = u128::from(PPM);
+        let min_healthy = (n * u128::from(min_ppm)).div_ceil(scale);
+        let max_capacity = n * (scale + u128::from(over_ppm)) / scale;
         let bounds = Bounds {
             min_healthy: u32::try_from(min_healthy).unwrap_or(u32::MAX),
             max_capacity: u32::try_from(max_capacity).unwrap_or(u32::MAX),

@@ -66,10 +66,10 @@ pub const CAPABILITIES: [&str; 41] = [
 /// Returns the canonical name of a capability, such as `CAP_NET_ADMIN` for `net_admin`.
 pub(super) fn capability(text: &str) -> Option<String> {
     let upper = text.to_ascii_uppercase();
-    let named = match upper.as_str() {
+    let canonical = match upper.as_str() {
         "ALL" => return Some(upper),
         name if name.starts_with("CAP_") => upper,
         _ => format!("CAP_{upper}"),
     };
-    CAPABILITIES.contains(&named.as_str()).then_some(named)
+    CAPABILITIES.contains(&canonical.as_str()).then_some(canonical)
 }

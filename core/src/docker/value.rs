@@ -46,18 +46,18 @@ pub(super) fn signed(size: &str) -> Option<i64> {
 pub(super) fn device(text: &str) -> Option<HostDevice> {
     let access = |text: &str| !text.is_empty() && text.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
-    let (host, inside, rights) = match parts.as_slice() {
+    let (host, inside, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
-        [host, rights] if access(rights) => (*host, *host, *rights),
+        [host, permissions] if access(permissions) => (*host, *host, *permissions),
         [host, inside] => (*host, *inside, "rwm"),
-        [host, inside, rights] if access(rights) => (*host, *inside, *rights),
+        [host, inside, permissions] if access(permissions) => (*host, *inside, *permissions),
         _ => return None,
     };
     let real = |path: &str| path.starts_with("/dev/") && !path.contains("/../");
     (real(host) && inside.starts_with('/')).then(|| HostDevice {
         host_path: host.into(),
         container_path: inside.into(),
-        access: rights.into(),
+        access: permissions.into(),
     })
 }
 
@@ -78,8 +78,8 @@ pub(super) fn flag(text: &str) -> Option<bool> {
 pub(super) fn host(text: &str) -> Option<(String, String)> {
     let (name, address) = pair(text, ':')?;
     let address = address.trim_start_matches('[').trim_end_matches(']');
-    let known = address == HOST_GATEWAY || ::core::net::IpAddr::from_str(address).is_ok();
-    known.then(|| (name, address.to_string()))
+    let is_valid = address == HOST_GATEWAY || ::core::net::IpAddr::from_str(address).is_ok();
+    is_valid.then(|| (name, address.to_string()))
 }
 
 pub(super) fn ulimit(text: &str) -> Option<Ulimit> {
@@ -122,25 +122,25 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     let units = [('k', 10), ('m', 20), ('g', 30), ('t', 40), ('p', 50)];
     let unit = units.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
     let (number, shift) = unit.unwrap_or((lower, 0));
-    let (whole, part) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), "0"));
+    let (integer, part) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(whole) || !digits(part) {
+    if !digits(integer) || !digits(part) {
         return None;
     }
     // Further digits amount to about a byte at most.
     let part = &part[..part.len().min(15)];
     let scale = 10u128.pow(u32::try_from(part.len()).ok()?);
     let part = (part.parse::<u128>().ok()? << shift) / scale;
-    let whole = whole.parse::<u64>().ok()?.checked_mul(1 << shift)?;
-    whole.checked_add(u64::try_from(part).ok()?)
+    let integer = integer.parse::<u64>().ok()?.checked_mul(1 << shift)?;
+    integer.checked_add(u64::try_from(part).ok()?)
 }
 
 pub(super) fn volume(text: &str) -> Option<(String, String, bool)> {
     let mut parts = text.split(':');
     let (host, container) = (parts.next()?, parts.next()?);
-    let words: Vec<&str> = parts.next().map(|words| words.split(',').collect()).unwrap_or_default();
-    let known = words.iter().all(|word| *word == "ro" || IGNORED_VOLUME_OPTIONS.contains(word));
+    let options: Vec<&str> = parts.next().map(|options| options.split(',').collect()).unwrap_or_default();
+    let is_supported = options.iter().all(|option| *option == "ro" || IGNORED_VOLUME_OPTIONS.contains(option));
     let absolute = host.starts_with('/') && container.starts_with('/');
-    (known && absolute && parts.next().is_none())
-        .then(|| (host.into(), container.into(), !words.contains(&"ro")))
+    (is_supported && absolute && parts.next().is_none())
+        .then(|| (host.into(), container.into(), !options.contains(&"ro")))
 }

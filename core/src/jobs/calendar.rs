@@ -55,7 +55,7 @@ pub enum ScheduleError {
 /// The schedule or the time zone is invalid.
 pub fn parse(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleError> {
     let (text, zone) = (text.trim(), zone.trim());
-    let known = find_zone(zone)?;
+    let time_zone = find_zone(zone)?;
     let repeats = text.strip_prefix(['R', 'r']).filter(|rest| rest.contains('/'));
     let Some(rest) = repeats else {
         if text.contains('/') && text.split_whitespace().count() < 2 {
@@ -72,11 +72,11 @@ pub fn parse(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleErro
         false => Some(repeats.parse().map_err(|_| ScheduleError::Repeats((*repeats).into()))?),
     };
     read_period(period)?;
-    let (start, own) = match start.is_empty() {
+    let (start, start_zone) = match start.is_empty() {
         true => (now, String::new()),
-        false => read_start(start, (!zone.is_empty()).then_some(&known))?,
+        false => read_start(start, (!zone.is_empty()).then_some(&time_zone))?,
     };
-    let zone = if zone.is_empty() { own } else { zone.to_string() };
+    let zone = if zone.is_empty() { start_zone } else { zone.to_string() };
     let rule = Rule::Every { start, period: period.to_uppercase() };
     Ok(Schedule { rule, zone, times })
 }
@@ -99,8 +99,8 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
     let refuse = |cause: String| ScheduleError::Cron { text: text.into(), cause };
     if text.starts_with('@') {
-        let known = "supported aliases are @hourly, @daily, @weekly, @monthly and @yearly";
-        return parser.parse(text).map_err(|_| refuse(known.into()));
+        let hint = "supported aliases are @hourly, @daily, @weekly, @monthly and @yearly";
+        return parser.parse(text).map_err(|_| refuse(hint.into()));
     }
     let fields: Vec<&str> = text.split_whitespace().collect();
     if fields.len() != FIELDS.len() {
@@ -109,9 +109,9 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     parser.parse(text).map_err(|error| {
         // The parser's error does not identify the invalid field.
         let is_wrong = |at: &usize| {
-            let mut alone = ["*"; FIELDS.len()];
-            alone[*at] = fields[*at];
-            parser.parse(&alone.join(" ")).is_err()
+            let mut isolated = ["*"; FIELDS.len()];
+            isolated[*at] = fields[*at];
+            parser.parse(&isolated.join(" ")).is_err()
         };
         match (0..FIELDS.len()).find(is_wrong) {
             Some(at) => refuse(format!("'{}' is not a valid {}", fields[at], FIELDS[at])),
@@ -151,8 +151,8 @@ fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), Sch
     let pieces = jiff::fmt::temporal::Pieces::parse(text).map_err(|error| refuse(&error))?;
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(civil::Time::midnight()));
     let offset = pieces.to_numeric_offset();
-    let own = offset.map_or(TimeZone::UTC, TimeZone::fixed);
-    let start = local.to_zoned(zone.unwrap_or(&own).clone()).map_err(|error| refuse(&error))?;
+    let offset_zone = offset.map_or(TimeZone::UTC, TimeZone::fixed);
+    let start = local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| refuse(&error))?;
     let ms = start.timestamp().as_millisecond();
     let ms = u64::try_from(ms).map_err(|_| ScheduleError::TooEarly(text.into()))?;
     let offset = offset.filter(|offset| *offset != Offset::UTC);
@@ -200,9 +200,9 @@ fn fixed(text: &str) -> Option<Offset> {
         None if digits.len() > 2 => digits.split_at_checked(digits.len() - 2)?,
         None => (digits, "0"),
     };
-    let part = |text: &str, most: i32| {
+    let part = |text: &str, max: i32| {
         let number = text.parse::<i32>().ok().filter(|_| text.bytes().all(|c| c.is_ascii_digit()));
-        number.filter(|number| *number <= most)
+        number.filter(|number| *number <= max)
     };
     Offset::from_seconds(sign * (part(hours, 18)? * 3600 + part(minutes, 59)? * 60)).ok()
 }

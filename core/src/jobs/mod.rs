@@ -32,7 +32,7 @@ const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 3_600_000;
 /// Once the commands are applied, another call for the same time returns none, except for jobs that
 /// catch up on every missed run and for runs beyond the batch limit.
 pub fn due(state: &State, date: Time, now: Time) -> JobPass {
-    let mut look = JobPass::default();
+    let mut pass = JobPass::default();
     let mut runs = Vec::new();
     let went_back = state.jobs_at > date.plus_ms(CLOCK_STEP_BACK_MAX_MS);
     if went_back {
@@ -41,7 +41,7 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
     for record in state.jobs.values().filter(|_| !went_back) {
         let Some(at) = record.next.filter(|_| !record.job.disabled) else { continue };
         match at > date {
-            true => look.next = Some(look.next.map_or(at, |next| next.min(at))),
+            true => pass.next = Some(pass.next.map_or(at, |next| next.min(at))),
             // Computing the next start is slow and blocks state changes.
             false if runs.len() == RUNS_PER_COMMAND_MAX => break,
             false => match due_run(state, record, at, date) {
@@ -50,22 +50,22 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
                     // The job waits for its active runs, but no longer than the start may be late.
                     let too_late = at.plus_ms(record.job.late_ms + 1);
                     let too_late = (record.job.missed == MissedRunPolicy::Skip).then_some(too_late);
-                    look.next = look.next.into_iter().chain(too_late).min();
+                    pass.next = pass.next.into_iter().chain(too_late).min();
                 }
             },
         }
     }
     let chunks = runs.chunks(RUNS_PER_COMMAND_MAX);
-    look.commands.extend(chunks.map(|due| Command::StartRuns { due: due.to_vec(), at: date }));
+    pass.commands.extend(chunks.map(|due| Command::StartRuns { due: due.to_vec(), at: date }));
     if went_back && runs.is_empty() {
-        look.commands.push(Command::StartRuns { due: Vec::new(), at: date });
+        pass.commands.push(Command::StartRuns { due: Vec::new(), at: date });
     }
-    look.next = look.next.map(|next| now.plus_ms(next.since_ms(date)));
+    pass.next = pass.next.map(|next| now.plus_ms(next.since_ms(date)));
     let (late, next) = overdue(state, now);
-    look.next = look.next.into_iter().chain(next).min();
+    pass.next = pass.next.into_iter().chain(next).min();
     let chunks = late.chunks(RUNS_PER_COMMAND_MAX);
-    look.commands.extend(chunks.map(|ids| Command::StopRuns { ids: ids.to_vec(), overdue: true }));
-    look
+    pass.commands.extend(chunks.map(|ids| Command::StopRuns { ids: ids.to_vec(), overdue: true }));
+    pass
 }
 
 /// Recomputes a job's next start if it was derived from a clock far in the future.
@@ -82,21 +82,21 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
 fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<DueRun> {
     let job = &record.job;
     let Trigger::Schedule(schedule) = &job.trigger else { return None };
-    let (under_way, most) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
+    let (under_way, max_active) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
     let (start, from) = match job.missed {
-        MissedRunPolicy::Once => (under_way.len() < most, now),
+        MissedRunPolicy::Once => (under_way.len() < max_active, now),
         MissedRunPolicy::Skip => {
             // Skipping this start must not skip a later start that is still on time.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
             let free = job.concurrent || under_way.is_empty();
-            if at >= in_time && !(free && under_way.len() < most) {
+            if at >= in_time && !(free && under_way.len() < max_active) {
                 return None;
             }
             (at >= in_time, in_time.max(at))
         }
         MissedRunPolicy::All => {
-            let most = if job.concurrent { most } else { 1 };
-            (under_way.len() < most).then_some((true, at))?
+            let max_active = if job.concurrent { max_active } else { 1 };
+            (under_way.len() < max_active).then_some((true, at))?
         }
     };
     let next = schedule.next_after(from);
@@ -107,7 +107,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
 /// Returns the runs that exceeded their time limit, and the next such deadline.
 fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
     let (mut late, mut next) = (Vec::new(), None::<Time>);
-    for instance in state.instances.values().filter(|one| one.goal == Goal::Running) {
+    for instance in state.instances.values().filter(|run_instance| run_instance.goal == Goal::Running) {
         let Owner::Job(run) = &instance.owner else { continue };
         let started = run.started.or(instance.task.as_ref().and_then(|task| task.started_at));
         let Some(until) = started.zip(run.stop_after_ms).map(|(at, ms)| at.plus_ms(ms)) else {

@@ -15,8 +15,8 @@ const ZONES: [&str; 6] = [
 ];
 
 fn at(text: &str) -> Time {
-    let moment: Timestamp = text.parse().expect("a moment");
-    Time(u64::try_from(moment.as_millisecond()).expect("after 1970"))
+    let timestamp: Timestamp = text.parse().expect("a moment");
+    Time(u64::try_from(timestamp.as_millisecond()).expect("after 1970"))
 }
 
 fn schedule(text: &str, zone: &str) -> Schedule {
@@ -29,8 +29,8 @@ fn next(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
     let local = TimeZone::get(zone).expect("a zone");
     let due = std::iter::from_fn(|| {
         time = schedule.next_after(time)?;
-        let moment = Timestamp::from_millisecond(i64::try_from(time.0).ok()?).ok()?;
-        Some(moment.to_zoned(local.clone()).strftime("%m-%d %H:%M%:z").to_string())
+        let timestamp = Timestamp::from_millisecond(i64::try_from(time.0).ok()?).ok()?;
+        Some(timestamp.to_zoned(local.clone()).strftime("%m-%d %H:%M%:z").to_string())
     });
     due.take(count).collect()
 }
@@ -166,28 +166,28 @@ fn days_and_weekdays_count_as_in_cron() {
 
 #[test]
 fn bad_schedules_say_what_is_wrong() {
-    let told = |text: &str, zone: &str| match parse(text, zone, at("2026-01-01T00:00:00Z")) {
+    let parse_error = |text: &str, zone: &str| match parse(text, zone, at("2026-01-01T00:00:00Z")) {
         Ok(read) => panic!("{text} is read as {read:?}"),
         Err(error) => error,
     };
     use ScheduleError as E;
-    assert!(matches!(told("", ""), E::Form(_)));
-    assert!(matches!(told("tomorrow", ""), E::Form(_)));
-    assert!(matches!(told("R/2026-01-01T00:00:00Z", ""), E::Form(_)));
-    assert!(matches!(told("Rx/2026-01-01T00:00:00Z/P1D", ""), E::Repeats(_)));
-    assert!(matches!(told("R-1/2026-01-01T00:00:00Z/P1D", ""), E::Repeats(_)));
-    assert!(matches!(told("R/2026-02-30T00:00:00Z/P1D", ""), E::Start { .. }));
-    assert!(matches!(told("R/yesterday/P1D", ""), E::Start { .. }));
-    assert!(matches!(told("R/1969-12-31T00:00:00Z/P1D", ""), E::TooEarly(_)));
-    assert!(matches!(told("R/2026-01-01T00:00:00Z/1 day", ""), E::Period { .. }));
-    assert!(matches!(told("R/2026-01-01T00:00:00Z/PT0S", ""), E::TooShort(_)));
-    assert!(matches!(told("R/2026-01-01T00:00:00Z/P0M", ""), E::TooShort(_)));
-    assert!(matches!(told("61 * * * *", ""), E::Cron { .. }));
-    assert!(matches!(told("0 0 30 2 *", ""), E::Never(_)));
-    assert!(matches!(told("0 0 * * *", "Europe/Nowhere"), E::Zone(_)));
-    assert!(told("0 25 * * *", "").to_string().ends_with("'25' is not a valid hour (0-23)"));
-    assert!(told("@reboot", "").to_string().contains("@hourly"));
-    told("* * * * * *", "");
+    assert!(matches!(parse_error("", ""), E::Form(_)));
+    assert!(matches!(parse_error("tomorrow", ""), E::Form(_)));
+    assert!(matches!(parse_error("R/2026-01-01T00:00:00Z", ""), E::Form(_)));
+    assert!(matches!(parse_error("Rx/2026-01-01T00:00:00Z/P1D", ""), E::Repeats(_)));
+    assert!(matches!(parse_error("R-1/2026-01-01T00:00:00Z/P1D", ""), E::Repeats(_)));
+    assert!(matches!(parse_error("R/2026-02-30T00:00:00Z/P1D", ""), E::Start { .. }));
+    assert!(matches!(parse_error("R/yesterday/P1D", ""), E::Start { .. }));
+    assert!(matches!(parse_error("R/1969-12-31T00:00:00Z/P1D", ""), E::TooEarly(_)));
+    assert!(matches!(parse_error("R/2026-01-01T00:00:00Z/1 day", ""), E::Period { .. }));
+    assert!(matches!(parse_error("R/2026-01-01T00:00:00Z/PT0S", ""), E::TooShort(_)));
+    assert!(matches!(parse_error("R/2026-01-01T00:00:00Z/P0M", ""), E::TooShort(_)));
+    assert!(matches!(parse_error("61 * * * *", ""), E::Cron { .. }));
+    assert!(matches!(parse_error("0 0 30 2 *", ""), E::Never(_)));
+    assert!(matches!(parse_error("0 0 * * *", "Europe/Nowhere"), E::Zone(_)));
+    assert!(parse_error("0 25 * * *", "").to_string().ends_with("'25' is not a valid hour (0-23)"));
+    assert!(parse_error("@reboot", "").to_string().contains("@hourly"));
+    parse_error("* * * * * *", "");
 }
 
 /// Reference implementation that finds the due times by checking every minute of four days.
@@ -206,8 +206,8 @@ fn due_times_by_brute_force(
     let mut last = zone.to_datetime(from);
     let mut seen = std::collections::BTreeSet::new();
     for minute in 1..=(4 * 24 * 60) {
-        let moment = from + Span::new().minutes(minute);
-        let local = zone.to_datetime(moment);
+        let timestamp = from + Span::new().minutes(minute);
+        let local = zone.to_datetime(timestamp);
         let is_due = match hours {
             None => matches(local),
             Some(_) => {
@@ -222,7 +222,7 @@ fn due_times_by_brute_force(
             }
         };
         if is_due {
-            due.push(moment);
+            due.push(timestamp);
         }
         last = local;
     }
@@ -254,9 +254,9 @@ proptest! {
         let earlier = from - 3.hours();
         let expected = due_times_by_brute_force(&minutes, hours.as_deref(), &zone, earlier);
         let mut time = Time(u64::try_from(from.as_millisecond()).unwrap());
-        for moment in expected.into_iter().filter(|moment| *moment > from) {
+        for timestamp in expected.into_iter().filter(|timestamp| *timestamp > from) {
             time = schedule.next_after(time).expect("there is a next one");
-            prop_assert_eq!(time.0, u64::try_from(moment.as_millisecond()).unwrap(), "{}", text);
+            prop_assert_eq!(time.0, u64::try_from(timestamp.as_millisecond()).unwrap(), "{}", text);
         }
     }
 
@@ -278,7 +278,7 @@ proptest! {
         let schedule = Schedule { zone: ZONES[zone].into(), ..schedule };
         let (first, span) = (start.to_zoned(local), period.parse::<Span>().unwrap());
         let each = (0i64..).map(|n| first.checked_add(span.checked_mul(n).unwrap()).unwrap());
-        let mut later = each.map(|zoned| zoned.timestamp()).skip_while(|moment| *moment <= after);
+        let mut later = each.map(|zoned| zoned.timestamp()).skip_while(|timestamp| *timestamp <= after);
         let found = schedule.next_after(Time(u64::try_from(after.as_millisecond()).unwrap()));
         let expected = later.next().unwrap().as_millisecond();
         prop_assert_eq!(found, Some(Time(u64::try_from(expected).unwrap())));

@@ -52,29 +52,29 @@ pub fn is_autoscale_label(label: &str) -> bool {
 
 /// Parses an app's autoscaling policy; `None` if it has none or a label is invalid.
 pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
-    let given = |label: &str| app.labels.get(label).map(|value| value.trim());
+    let label_value = |label: &str| app.labels.get(label).map(|value| value.trim());
     let mut bad: Vec<BadLabel> = Vec::new();
     let mut number = |label: &'static str| {
-        let read = given(label)?.parse().ok().filter(|number| (1..=MAX).contains(number));
+        let read = label_value(label)?.parse().ok().filter(|number| (1..=MAX).contains(number));
         if read.is_none() {
             bad.push(BadLabel { label, message: format!("must be a number from 1 to {MAX}") });
         }
         read
     };
     // Other autoscalers use a minimum of 0 for scale to zero.
-    let to_zero = given(LABEL_AUTOSCALE_MIN) == Some("0");
+    let to_zero = label_value(LABEL_AUTOSCALE_MIN) == Some("0");
     let min = if to_zero { None } else { number(LABEL_AUTOSCALE_MIN) };
     let max = number(LABEL_AUTOSCALE_MAX);
     let mut targets = Vec::new();
     for (label, measure, unit, expected) in TARGETS {
-        let Some(text) = given(label) else { continue };
+        let Some(text) = label_value(label) else { continue };
         match target(text, unit, measure) {
             Some(target) => targets.push((measure, target)),
             None => bad.push(BadLabel { label, message: format!("must be {expected}") }),
         }
     }
     let mut wrong = |label, message: &str| bad.push(BadLabel { label, message: message.into() });
-    let metric = given(LABEL_AUTOSCALE_METRIC).and_then(|text| {
+    let metric = label_value(LABEL_AUTOSCALE_METRIC).and_then(|text| {
         let read = metric(text);
         if read.is_none() {
             let expected =
@@ -83,18 +83,18 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         }
         read
     });
-    let idle_ms = given(LABEL_AUTOSCALE_IDLE).and_then(|text| {
+    let idle_ms = label_value(LABEL_AUTOSCALE_IDLE).and_then(|text| {
         let read = duration_ms(text);
-        read.as_ref().err().iter().for_each(|told| wrong(LABEL_AUTOSCALE_IDLE, told));
+        read.as_ref().err().iter().for_each(|problem| wrong(LABEL_AUTOSCALE_IDLE, problem));
         read.ok()
     });
-    if to_zero && given(LABEL_AUTOSCALE_IDLE).is_none() {
-        let told = format!("0 requires {LABEL_AUTOSCALE_IDLE} (the idle timeout, such as 5m)");
-        wrong(LABEL_AUTOSCALE_MIN, &told);
+    if to_zero && label_value(LABEL_AUTOSCALE_IDLE).is_none() {
+        let problem = format!("0 requires {LABEL_AUTOSCALE_IDLE} (the idle timeout, such as 5m)");
+        wrong(LABEL_AUTOSCALE_MIN, &problem);
     }
     let labels = TARGETS.iter().map(|(label, ..)| *label).chain([LABEL_AUTOSCALE_METRIC]);
-    let first = labels.clone().find(|label| given(label).is_some());
-    match (given(LABEL_AUTOSCALE_MAX), first) {
+    let first = labels.clone().find(|label| label_value(label).is_some());
+    match (label_value(LABEL_AUTOSCALE_MAX), first) {
         (None, Some(label)) => {
             wrong(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
@@ -111,13 +111,13 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         _ => {}
     }
     // An app that only scales to zero otherwise runs at its minimum.
-    let most = if first.is_none() { min.unwrap_or(1) } else { MAX };
-    let (min, max) = (min.unwrap_or(1), max.unwrap_or(most));
+    let default_max = if first.is_none() { min.unwrap_or(1) } else { MAX };
+    let (min, max) = (min.unwrap_or(1), max.unwrap_or(default_max));
     if min > max {
         wrong(LABEL_AUTOSCALE_MIN, &format!("must not be above {LABEL_AUTOSCALE_MAX}, {max}"));
     }
     let single = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|value| value == "true");
-    if max > 1 && single && given(LABEL_AUTOSCALE_MAX).is_some() {
+    if max > 1 && single && label_value(LABEL_AUTOSCALE_MAX).is_some() {
         wrong(LABEL_AUTOSCALE_MAX, "must be 1: the app allows a single instance");
     }
     let scales = bad.is_empty() && (!targets.is_empty() || metric.is_some() || idle_ms.is_some());
@@ -135,15 +135,15 @@ fn metric(text: &str) -> Option<Metric> {
     let shared = name.strip_prefix("max(").and_then(|name| name.strip_suffix(')'));
     let (shared, name) = (shared.is_some(), shared.unwrap_or(name).trim());
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-    let named = !name.is_empty() && name.chars().all(fits);
-    let target = target(number.trim(), "", Measure::Rate).filter(|_| named)?;
+    let is_valid_name = !name.is_empty() && name.chars().all(fits);
+    let target = target(number.trim(), "", Measure::Rate).filter(|_| is_valid_name)?;
     Some(Metric { path: path.into(), name: name.into(), shared, target })
 }
 
 fn target(text: &str, unit: &str, measure: Measure) -> Option<f64> {
     let digits = text.strip_suffix(unit).unwrap_or(text).trim_end();
-    let plain = digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let target = digits.parse::<f64>().ok().filter(|_| plain)?;
+    let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let target = digits.parse::<f64>().ok().filter(|_| is_decimal)?;
     let limits = match measure {
         Measure::Cpu | Measure::Memory => 1.0..=100.0,
         _ => 0.01..=1e9,
@@ -158,8 +158,8 @@ mod tests {
 
     fn with(labels: &[(&str, &str)]) -> (Option<Policy>, Vec<&'static str>) {
         let mut app = App::with_defaults(AppId::new("/a"));
-        let named = |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
-        app.labels = labels.iter().map(named).collect();
+        let to_label = |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
+        app.labels = labels.iter().map(to_label).collect();
         let (policy, bad) = policy(&app);
         (policy, bad.into_iter().map(|bad| bad.label).collect())
     }

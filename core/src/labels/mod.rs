@@ -65,11 +65,11 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
         LABEL_RESIZE => only(RESIZE_BY_RESTART),
         LABEL_REBALANCE => only("never"),
         _ if name.to_ascii_uppercase().starts_with(PREFIX) && !KNOWN.contains(&name) => {
-            let end = match closest_match(name, KNOWN) {
-                Some(near) => format!("did you mean {near}?"),
+            let hint = match closest_match(name, KNOWN) {
+                Some(suggestion) => format!("did you mean {suggestion}?"),
                 None => format!("known labels are {}", KNOWN.join(", ")),
             };
-            Some(format!("unknown label {name}; {end}"))
+            Some(format!("unknown label {name}; {hint}"))
         }
         _ => None,
     }

@@ -65,7 +65,7 @@ impl RolloutOptions {
 /// Parses an app's rollout labels. Invalid labels are ignored and returned separately.
 pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
     let mut bad = Vec::new();
-    let mut asked = RolloutOptions::default();
+    let mut options = RolloutOptions::default();
     let mut read = |label: &'static str, take: &mut dyn FnMut(&str) -> Result<(), String>| {
         let value = app.labels.get(label).map(|value| value.trim());
         if let Some(Err(message)) = value.map(take) {
@@ -73,21 +73,21 @@ pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
         }
     };
     read(LABEL_ROLLBACK_AFTER, &mut |value| {
-        duration_ms(value).map(|ms| asked.rollback_after_ms = Some(ms))
+        duration_ms(value).map(|ms| options.rollback_after_ms = Some(ms))
     });
     read(LABEL_READY_AFTER, &mut |value| {
         let ms = if value == "0s" { Ok(0) } else { duration_ms(value) };
-        ms.map(|ms| asked.ready_after_ms = Some(ms))
+        ms.map(|ms| options.ready_after_ms = Some(ms))
     });
-    read(LABEL_CANARY, &mut |value| share(value).map(|share| asked.canary = Some(share)));
-    read(LABEL_BLUE_GREEN, &mut |value| parse_bool(value).map(|truth| asked.blue_green = truth));
-    if asked.blue_green
-        && let Some(message) = blue_green_conflict(app, &asked)
+    read(LABEL_CANARY, &mut |value| share(value).map(|share| options.canary = Some(share)));
+    read(LABEL_BLUE_GREEN, &mut |value| parse_bool(value).map(|truth| options.blue_green = truth));
+    if options.blue_green
+        && let Some(message) = blue_green_conflict(app, &options)
     {
-        asked.blue_green = false;
+        options.blue_green = false;
         bad.push(BadLabel { label: LABEL_BLUE_GREEN, message });
     }
-    (asked, bad)
+    (options, bad)
 }
 
 /// Returns how long a new instance of an app without checks must run before it counts as healthy.
@@ -98,8 +98,8 @@ pub(crate) fn ready_after_ms(state: &State, app: &App) -> u64 {
     }
 }
 
-fn blue_green_conflict(app: &App, asked: &RolloutOptions) -> Option<String> {
-    if asked.canary.is_some() {
+fn blue_green_conflict(app: &App, options: &RolloutOptions) -> Option<String> {
+    if options.canary.is_some() {
         return Some(format!("cannot be used together with {LABEL_CANARY}: choose one of them"));
     }
     if app.is_resident() {
@@ -138,8 +138,8 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
 
 fn share(text: &str) -> Result<CanarySize, String> {
     let number = |text: &str| {
-        let plain = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
-        text.parse::<u32>().ok().filter(|number| plain && *number > 0)
+        let is_numeric = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
+        text.parse::<u32>().ok().filter(|number| is_numeric && *number > 0)
     };
     let share = match text.strip_suffix('%') {
         Some(percent) => number(percent).filter(|n| *n <= 100).map(CanarySize::Percent),
@@ -192,8 +192,8 @@ mod tests {
             ("", None),
         ];
         for (text, ms) in rows {
-            let (asked, bad) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
-            assert_eq!(asked.rollback_after_ms, ms, "{text:?}");
+            let (options, bad) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
+            assert_eq!(options.rollback_after_ms, ms, "{text:?}");
             assert_eq!(bad.len(), usize::from(ms.is_none()), "{text:?}");
             assert!(bad.iter().all(|bad| bad.label == LABEL_ROLLBACK_AFTER), "{text:?}");
         }
@@ -220,8 +220,8 @@ mod tests {
             ("", 10, None),
         ];
         for (text, instances, expected) in rows {
-            let (asked, bad) = rollout_options(&with(&[(LABEL_CANARY, text)]));
-            let found = asked.kind(instances);
+            let (options, bad) = rollout_options(&with(&[(LABEL_CANARY, text)]));
+            let found = options.kind(instances);
             assert_eq!(found, expected.unwrap_or(RolloutKind::Rolling), "{text:?} of {instances}");
             assert_eq!(bad.len(), usize::from(expected.is_none()), "{text:?}");
         }
@@ -232,8 +232,8 @@ mod tests {
         let rows = [("true", true), ("Yes", true), ("1", true), ("on", true)];
         let rows = rows.into_iter().chain([("false", false), ("0", false), ("", false)]);
         for (text, on) in rows {
-            let (asked, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, text)]));
-            assert_eq!((asked.kind(2) == RolloutKind::BlueGreen, bad), (on, vec![]), "{text:?}");
+            let (options, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, text)]));
+            assert_eq!((options.kind(2) == RolloutKind::BlueGreen, bad), (on, vec![]), "{text:?}");
         }
         let (none, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "green")]));
         assert_eq!((none.kind(2), bad.len()), (RolloutKind::Rolling, 1));

@@ -102,8 +102,8 @@ impl State {
     pub fn definition(&self, id: &AppId, version: Time) -> Option<&App> {
         let replaced =
             self.group_history.iter().filter_map(|change| change.apps.get(id)?.as_deref());
-        let own = self.apps.get(id).and_then(|record| record.at_version(version));
-        own.into_iter().chain(replaced).find(|app| app.version == version)
+        let stored = self.apps.get(id).and_then(|record| record.at_version(version));
+        stored.into_iter().chain(replaced).find(|app| app.version == version)
     }
 
     /// Returns the known versions of a group, newest first; empty if the group does not currently

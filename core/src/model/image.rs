@@ -64,8 +64,8 @@ impl State {
 
     /// Returns the digests of an image, if it was loaded into the cluster under this name.
     pub fn image_digests(&self, reference: &str) -> Vec<String> {
-        let known = self.image_names.get(&qualified_name(reference));
-        known.map(|image| image.digests.iter().cloned().collect()).unwrap_or_default()
+        let record = self.image_names.get(&qualified_name(reference));
+        record.map(|image| image.digests.iter().cloned().collect()).unwrap_or_default()
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn names_are_completed_as_docker_does() {
-        for (written, whole) in [
+        for (written, qualified) in [
             ("nginx", "docker.io/library/nginx:latest"),
             ("shop/web:2", "docker.io/shop/web:2"),
             ("localhost/web", "localhost/web:latest"),
@@ -83,7 +83,7 @@ mod tests {
             ("pi4.local:5000/a/b:1", "pi4.local:5000/a/b:1"),
             ("web:1@sha256:ab", "docker.io/library/web@sha256:ab"),
         ] {
-            assert_eq!(qualified_name(written), whole);
+            assert_eq!(qualified_name(written), qualified);
         }
     }
 }

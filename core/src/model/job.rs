@@ -378,7 +378,7 @@ impl State {
         let prefix = InstanceId::prefix(&path);
         let like = self.instances.range(InstanceId(prefix.clone())..);
         let like = like.take_while(|(id, _)| id.0.starts_with(&prefix));
-        like.map(|(_, instance)| instance).filter(|one| one.app_id == path).collect()
+        like.map(|(_, instance)| instance).filter(|candidate| candidate.app_id == path).collect()
     }
 
     /// Whether a job has or has had a run.
@@ -389,14 +389,14 @@ impl State {
 
     /// Records a finished run and prunes the oldest ones.
     pub(crate) fn record_run(&mut self, name: &JobName, mut run: PastRun) {
-        let (most, least) = RUNS_RETAINED_PER_JOB;
-        let kept = (RUNS_RETAINED_MAX / self.jobs.len().max(1)).clamp(least, most);
+        let (max, min) = RUNS_RETAINED_PER_JOB;
+        let limit = (RUNS_RETAINED_MAX / self.jobs.len().max(1)).clamp(min, max);
         if let Some((end, _)) = run.message.char_indices().nth(MESSAGE_CHARS_MAX) {
             run.message.truncate(end);
         }
         let Some(record) = self.jobs.get_mut(name).map(Arc::make_mut) else { return };
         record.runs.push_back(run);
-        while record.runs.len() > kept {
+        while record.runs.len() > limit {
             record.runs.pop_front();
         }
     }

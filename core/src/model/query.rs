@@ -84,9 +84,9 @@ impl State {
         let Some(run) = instance.owner.run() else { return false };
         let concurrent = self.jobs.get(&run.job).is_some_and(|record| record.job.concurrent);
         // A run that is being retried goes first; the others follow in due order.
-        let turn = |one: &Instance| (one.incarnation == 1, one.owner.run().map(|run| run.due));
+        let queue_key = |queued: &Instance| (queued.incarnation == 1, queued.owner.run().map(|run| run.due));
         let goes_on = |other: &&Instance| {
-            other.task.is_some() || (turn(other), &other.id) < (turn(instance), &instance.id)
+            other.task.is_some() || (queue_key(other), &other.id) < (queue_key(instance), &instance.id)
         };
         let others = self.runs_of(&run.job).into_iter().filter(|other| other.id != instance.id);
         !concurrent && others.into_iter().any(|other| goes_on(&other))
@@ -272,13 +272,13 @@ impl State {
             .collect();
         waiting.sort_by_key(|(i, _)| (i.reservation.is_none(), i.since));
         let apps: BTreeSet<&AppId> = waiting.iter().map(|(i, _)| &i.app_id).collect();
-        let places = self.places_of(&apps);
+        let placements = self.places_of(&apps);
         let closed: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
             apps.iter().map(|id| (*id, self.ineligible_agents(id))).collect();
         let avoided: BTreeMap<&AppId, BTreeMap<AgentId, u32>> =
             apps.iter().filter_map(|id| Some((*id, self.apps.get(*id)?.avoided(now)))).collect();
-        let same_config = |app_id: &AppId, one: Time, other: Time| {
-            self.apps.get(app_id).is_some_and(|record| record.same_config(one, other))
+        let same_config = |app_id: &AppId, first: Time, other: Time| {
+            self.apps.get(app_id).is_some_and(|record| record.same_config(first, other))
         };
         waiting
             .into_iter()
@@ -289,12 +289,12 @@ impl State {
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
                 ineligible: closed.get(&instance.app_id).cloned().unwrap_or_default(),
-                placed: places
+                placed: placements
                     .get(&instance.app_id)
                     .into_iter()
                     .flatten()
                     .filter(|(version, _)| same_config(&instance.app_id, *version, app.version))
-                    .map(|(_, place)| place.clone())
+                    .map(|(_, placement)| placement.clone())
                     .collect(),
             })
             .collect()
@@ -314,12 +314,12 @@ impl State {
             .filter_map(|i| Some((i, i.task.as_ref().filter(|t| t.misplaced.is_none())?)))
             .collect();
         tasks.sort_by_key(|(_, t)| t.staged_at);
-        let mut places: BTreeMap<&AppId, Vec<(Time, TaskPlace)>> = BTreeMap::new();
+        let mut placements: BTreeMap<&AppId, Vec<(Time, TaskPlace)>> = BTreeMap::new();
         for (instance, task) in tasks {
-            let place = self.place_of(task);
-            places.entry(&instance.app_id).or_default().push((instance.assigned_version(), place));
+            let placement = self.place_of(task);
+            placements.entry(&instance.app_id).or_default().push((instance.assigned_version(), placement));
         }
-        places
+        placements
     }
 
     /// Returns the next time after `now` at which the launch delay of a pending instance expires.

@@ -65,12 +65,12 @@ impl Unresizable {
 
 impl App {
     /// Returns whether a resize is enough to turn tasks of `earlier` into tasks of this app. Always
-    /// false for a pod, whose containers each have their own size. Labels for which `beside` is
+    /// false for a pod, whose containers each have their own size. Labels for which `is_ignored_label` is
     /// true do not affect tasks.
-    pub fn only_resizes(&self, earlier: &App, beside: impl Fn(&str) -> bool) -> bool {
+    pub fn only_resizes(&self, earlier: &App, is_ignored_label: impl Fn(&str) -> bool) -> bool {
         let sized = |app: &App| {
             let mut config = app.config();
-            config.labels.retain(|label, _| !beside(label));
+            config.labels.retain(|label, _| !is_ignored_label(label));
             App {
                 resources: Resources { gpus: app.resources.gpus, ..Resources::default() },
                 resource_limits: None,

@@ -114,8 +114,8 @@ pub enum SecretUse {
 /// Returns a secret name without its leading `/`, or `None` if the name is invalid.
 pub fn secret_name(text: &str) -> Option<&str> {
     let name = text.strip_prefix('/').unwrap_or(text);
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    let part = |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(plain);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let part = |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(is_allowed);
     (name.len() <= SECRET_NAME_BYTES_MAX as usize && name.split('/').all(part)).then_some(name)
 }
 

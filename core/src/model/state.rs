@@ -193,8 +193,8 @@ impl AppRecord {
     }
 
     /// Whether two known versions have the same configuration.
-    pub fn same_config(&self, one: Time, other: Time) -> bool {
+    pub fn same_config(&self, first: Time, other: Time) -> bool {
         let config = |version| self.at_version(version).map(|app| app.last_config_change);
-        config(one).is_some() && config(one) == config(other)
+        config(first).is_some() && config(first) == config(other)
     }
 }

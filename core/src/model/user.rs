@@ -54,7 +54,7 @@ pub fn is_login(name: &str, token: &UserToken) -> bool {
 
 impl UserToken {
     pub fn is_valid_at(&self, now: Time) -> bool {
-        self.expires_at.is_none_or(|end| end > now)
+        self.expires_at.is_none_or(|expiry| expiry > now)
     }
 }
 
@@ -76,46 +76,46 @@ pub fn is_user_name(name: &str) -> bool {
 }
 
 /// Returns the role that these permissions grant at the path of an app, group or secret.
-pub fn role_at(rights: &Permissions, path: &str) -> Option<Role> {
+pub fn role_at(permissions: &Permissions, path: &str) -> Option<Role> {
     let holds = |group: &str| {
         let rest = path.trim_start_matches('/').strip_prefix(group.trim_matches('/'));
         group == "/" || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    rights.iter().filter(|(group, _)| holds(group.as_str())).map(|(_, grade)| *grade).max()
+    permissions.iter().filter(|(group, _)| holds(group.as_str())).map(|(_, role)| *role).max()
 }
 
 impl State {
     /// Like [`State::filtered_for`], but also includes the user's own record.
-    pub fn filtered_for_user(&self, name: &str, rights: &Permissions) -> State {
-        let mut seen = self.filtered_for(rights);
-        seen.users.extend(self.users.get(name).map(|user| (name.to_string(), user.clone())));
-        seen
+    pub fn filtered_for_user(&self, name: &str, permissions: &Permissions) -> State {
+        let mut filtered = self.filtered_for(permissions);
+        filtered.users.extend(self.users.get(name).map(|user| (name.to_string(), user.clone())));
+        filtered
     }
 
     /// Returns the state as visible with these permissions: only the user's apps and secrets.
-    pub fn filtered_for(&self, rights: &Permissions) -> State {
-        let sees = |path: &str| role_at(rights, path).is_some();
+    pub fn filtered_for(&self, permissions: &Permissions) -> State {
+        let sees = |path: &str| role_at(permissions, path).is_some();
         let app = |id: &AppId| sees(id.as_str());
         // Ancestor groups stay visible, because they are part of an app's path.
         let leads_to = |group: &GroupId| {
-            let around = |own: &GroupId| {
-                GroupId::ancestors(own.as_str()).any(|around| around == group.as_str())
+            let around = |granted: &GroupId| {
+                GroupId::ancestors(granted.as_str()).any(|around| around == group.as_str())
             };
-            sees(group.as_str()) || rights.keys().any(around)
+            sees(group.as_str()) || permissions.keys().any(around)
         };
-        let mut seen = self.clone();
-        seen.apps.retain(|id, _| app(id));
-        seen.leaving.retain(|id, _| app(id));
-        seen.instances.retain(|_, instance| app(&instance.app_id));
-        seen.deployments.retain(|_, deployment| deployment.affected().iter().all(app));
-        seen.groups.retain(|id, _| leads_to(id));
-        seen.group_history.clear();
-        seen.secrets.retain(|name, _| sees(name));
-        seen.kept.retain(|_, kept| app(&kept.app_id));
-        seen.jobs.retain(|name, _| app(&name.path()));
-        seen.callbacks.clear();
-        seen.users.clear();
-        seen
+        let mut filtered = self.clone();
+        filtered.apps.retain(|id, _| app(id));
+        filtered.leaving.retain(|id, _| app(id));
+        filtered.instances.retain(|_, instance| app(&instance.app_id));
+        filtered.deployments.retain(|_, deployment| deployment.affected().iter().all(app));
+        filtered.groups.retain(|id, _| leads_to(id));
+        filtered.group_history.clear();
+        filtered.secrets.retain(|name, _| sees(name));
+        filtered.kept.retain(|_, retained| app(&retained.app_id));
+        filtered.jobs.retain(|name, _| app(&name.path()));
+        filtered.callbacks.clear();
+        filtered.users.clear();
+        filtered
     }
 }
 
@@ -124,13 +124,13 @@ mod tests {
     use super::*;
 
     fn permissions(all: &[(&str, Role)]) -> Permissions {
-        all.iter().map(|(group, grade)| (GroupId::new(*group), *grade)).collect()
+        all.iter().map(|(group, role)| (GroupId::new(*group), *role)).collect()
     }
 
     #[test]
     fn permissions_apply_to_everything_below_their_group() {
         let joe = permissions(&[("/shop", Role::Operate), ("/shop/db", Role::View)]);
-        for (path, grade) in [
+        for (path, role) in [
             ("/shop", Some(Role::Operate)),
             ("/shop/web", Some(Role::Operate)),
             ("/shop/db/one", Some(Role::Operate)),
@@ -139,7 +139,7 @@ mod tests {
             ("/", None),
             ("", None),
         ] {
-            assert_eq!(role_at(&joe, path), grade, "{path}");
+            assert_eq!(role_at(&joe, path), role, "{path}");
         }
         let all = permissions(&[("/", Role::View)]);
         assert_eq!(role_at(&all, "/"), Some(Role::View));

@@ -28,14 +28,14 @@ impl AgentFit {
             return Some("its agent lends to none of the app's roles".into());
         }
         let host = Host { name: host, attributes: &self.attributes };
-        let nobody = Tally::default();
-        let own = app.constraints.iter().filter(|rule| match rule.operator {
+        let empty_tally = Tally::default();
+        let constraints = app.constraints.iter().filter(|rule| match rule.operator {
             Operator::Like | Operator::Unlike | Operator::Is => true,
             Operator::Cluster => rule.value.as_deref().is_some_and(|value| !value.is_empty()),
             Operator::Unique | Operator::GroupBy | Operator::MaxPer => false,
         });
-        let mut own = own;
-        let broken = own.find(|rule| !self.rules.is_satisfied(rule, host, &nobody))?;
+        let mut constraints = constraints;
+        let broken = constraints.find(|rule| !self.rules.is_satisfied(rule, host, &empty_tally))?;
         Some(format!("constraint [{}] does not hold there any more", constraint::text(broken)))
     }
 }
@@ -132,7 +132,7 @@ impl<'a> CapacityPlan<'a> {
             self.ports.entry(agent_id.clone()).or_default().extend(placed.ports);
             self.placements.push(PlannedPlacement { app: demand.app, agent_id, need });
         }
-        placement.refused.into_iter().last().map(|refused| refused.per_agent).unwrap_or_default()
+        placement.refused.into_iter().last().map(|refusal| refusal.per_agent).unwrap_or_default()
     }
 
     fn offers_to(&self, demands: &[Demand<'_>]) -> Vec<Offer> {
@@ -154,8 +154,8 @@ impl<'a> CapacityPlan<'a> {
 /// Builds a demand for one more instance of an app. Constraints are evaluated against the app's
 /// tasks, except for misplaced tasks and the task of `leaves`.
 fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> Demand<'a> {
-    let stays = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != leaves;
-    let tasks = state.instances_of(&app.id).filter(stays).filter_map(|i| i.task.as_ref());
+    let remains = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != leaves;
+    let tasks = state.instances_of(&app.id).filter(remains).filter_map(|i| i.task.as_ref());
     let mut tasks: Vec<&Task> = tasks.filter(|task| task.misplaced.is_none()).collect();
     tasks.sort_by_key(|task| task.staged_at);
     Demand {
@@ -172,14 +172,14 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>)
 /// Returns demands for the instances that the deployer will create in its next pass, for apps whose
 /// old task stops before its replacement is created.
 fn missing(state: &State) -> Vec<Demand<'_>> {
-    let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
+    let mut desired: BTreeMap<&AppId, u32> = BTreeMap::new();
     let counts = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
     for instance in state.instances.values().filter(counts) {
-        *wanted.entry(&instance.app_id).or_default() += 1;
+        *desired.entry(&instance.app_id).or_default() += 1;
     }
     let mut demands = Vec::new();
     for (id, record) in &state.apps {
-        let have = wanted.get(id).copied().unwrap_or_default();
+        let have = desired.get(id).copied().unwrap_or_default();
         let missing = record.app.instances.saturating_sub(have).min(INSTANCES_CONSIDERED_MAX);
         // Apps with volumes already have their capacity reserved.
         if missing == 0 || record.app.is_resident() {
@@ -203,17 +203,17 @@ fn offers_by_state(state: &State) -> Vec<Offer> {
         usage.resources = usage.resources.plus(&task.resources);
         usage.ports.extend(task.ports.iter().copied());
     }
-    let here = state.agents.values().filter(|agent| agent.reachable);
+    let reachable = state.agents.values().filter(|agent| agent.reachable);
     let offer = |agent: &Agent| {
         let usage = used.remove(&agent.id).unwrap_or_default();
-        let taken: Vec<u16> = usage.ports.into_iter().collect();
+        let used_ports: Vec<u16> = usage.ports.into_iter().collect();
         let reserved = reserved.get(&agent.id).copied().unwrap_or_default();
         Offer {
             id: String::new(),
             agent_id: agent.id.clone(),
             hostname: agent.name.clone(),
             free: agent.total.minus(&usage.resources).minus(&reserved),
-            ports: without_ports(&agent.ports, &taken),
+            ports: without_ports(&agent.ports, &used_ports),
             attributes: BTreeMap::new(),
             roles: BTreeSet::new(),
             generation: state.applied_index,
@@ -225,5 +225,5 @@ fn offers_by_state(state: &State) -> Vec<Offer> {
             knows_jobs: true,
         }
     };
-    here.map(offer).collect()
+    reachable.map(offer).collect()
 }

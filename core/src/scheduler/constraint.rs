@@ -66,7 +66,7 @@ pub(super) struct Rules {
 impl Rules {
     /// Whether an agent may take one more task of the app whose tasks are in `tally`.
     pub fn is_satisfied(&mut self, rule: &Constraint, host: Host<'_>, tally: &Tally) -> bool {
-        let wanted = rule.value.as_deref().filter(|v| !v.is_empty());
+        let operand = rule.value.as_deref().filter(|v| !v.is_empty());
         let Some(value) = field_value(&rule.field, host.name, host.attributes) else {
             return rule.operator == Operator::Unlike;
         };
@@ -79,23 +79,23 @@ impl Rules {
         let names = || std::iter::once(value).chain(other.map(String::as_str));
         match rule.operator {
             Operator::Unique => tally.count(&rule.field, value) == 0,
-            Operator::Cluster => match wanted {
-                Some(wanted) => names().any(|name| name == wanted),
+            Operator::Cluster => match operand {
+                Some(operand) => names().any(|name| name == operand),
                 None => tally.values(&rule.field).next().is_none_or(|first| first == value),
             },
-            Operator::GroupBy => spreads(wanted, &rule.field, value, tally),
-            Operator::Like => wanted
-                .is_some_and(|wanted| names().any(|name| self.matches(wanted, name) == Some(true))),
-            Operator::Unlike => wanted.is_some_and(|wanted| {
-                names().all(|name| self.matches(wanted, name) == Some(false))
+            Operator::GroupBy => spreads(operand, &rule.field, value, tally),
+            Operator::Like => operand
+                .is_some_and(|operand| names().any(|name| self.matches(operand, name) == Some(true))),
+            Operator::Unlike => operand.is_some_and(|operand| {
+                names().all(|name| self.matches(operand, name) == Some(false))
             }),
-            Operator::MaxPer => wanted
+            Operator::MaxPer => operand
                 .and_then(|w| w.trim().parse::<u64>().ok())
-                .is_some_and(|most| tally.count(&rule.field, value) < most),
+                .is_some_and(|max| tally.count(&rule.field, value) < max),
             Operator::Is => {
-                let wanted = rule.value.as_deref().unwrap_or_default();
-                names().any(|name| name == wanted)
-                    || decimal(value).is_some_and(|v| Some(v) == decimal(wanted))
+                let operand = rule.value.as_deref().unwrap_or_default();
+                names().any(|name| name == operand)
+                    || decimal(value).is_some_and(|v| Some(v) == decimal(operand))
             }
         }
     }
@@ -111,8 +111,8 @@ impl Rules {
 
 /// Evaluates `GROUP_BY`. A new group is always accepted. An existing group is accepted only once
 /// the desired number of groups exists, and only if it is among the smallest.
-fn spreads(wanted: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
-    let groups_wanted = match wanted.map(|w| w.trim().parse::<u64>()) {
+fn spreads(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
+    let groups_wanted = match operand.map(|w| w.trim().parse::<u64>()) {
         None => 0,
         Some(Ok(groups)) => groups,
         Some(Err(_)) => return false,
@@ -121,8 +121,8 @@ fn spreads(wanted: Option<&str>, field: &str, value: &str, tally: &Tally) -> boo
     for placed in tally.values(field) {
         *groups.entry(placed).or_default() += 1;
     }
-    let Some(here) = groups.get(value) else { return true };
-    groups.len() as u64 >= groups_wanted && groups.values().min() == Some(here)
+    let Some(group_count) = groups.get(value) else { return true };
+    groups.len() as u64 >= groups_wanted && groups.values().min() == Some(group_count)
 }
 
 /// Formats an attribute as Marathon does: scalars get at most three decimals and no trailing zeros,
@@ -130,8 +130,8 @@ fn spreads(wanted: Option<&str>, field: &str, value: &str, tally: &Tally) -> boo
 fn printed(text: &str) -> Cow<'_, str> {
     let Some(thousandths) = decimal(text) else { return Cow::Borrowed(text) };
     let sign = if thousandths < 0 { "-" } else { "" };
-    let (whole, rest) = (thousandths.abs() / 1000, thousandths.abs() % 1000);
-    let number = format!("{sign}{whole}.{rest:03}");
+    let (integer, rest) = (thousandths.abs() / 1000, thousandths.abs() % 1000);
+    let number = format!("{sign}{integer}.{rest:03}");
     Cow::Owned(number.trim_end_matches('0').trim_end_matches('.').to_string())
 }
 
@@ -142,13 +142,13 @@ fn decimal(text: &str) -> Option<i128> {
         Some(rest) => (true, rest),
         None => (false, text),
     };
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let plain = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
-    if whole.is_empty() || whole.len() > 30 || !plain(whole) || !plain(fraction) {
+    let (integer, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let is_numeric = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
+    if integer.is_empty() || integer.len() > 30 || !is_numeric(integer) || !is_numeric(fraction) {
         return None;
     }
-    let kept: String = fraction.chars().chain("000".chars()).take(3).collect();
-    let mut thousandths = format!("{whole}{kept}").parse::<i128>().ok()?;
+    let decimals: String = fraction.chars().chain("000".chars()).take(3).collect();
+    let mut thousandths = format!("{integer}{decimals}").parse::<i128>().ok()?;
     let rest = fraction.get(3..).unwrap_or_default().trim_end_matches('0');
     let up = match rest.as_bytes() {
         [] => false,

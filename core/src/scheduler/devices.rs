@@ -10,8 +10,8 @@ pub(super) struct FreeDevices<'a> {
 
 impl<'a> FreeDevices<'a> {
     pub fn of(offer: &'a Offer) -> Self {
-        let taken = |device: &OfferedDevice| device.taken && !device.shared;
-        Self { devices: offer.devices.iter().map(|device| (device, taken(device))).collect() }
+        let is_in_use = |device: &OfferedDevice| device.taken && !device.shared;
+        Self { devices: offer.devices.iter().map(|device| (device, is_in_use(device))).collect() }
     }
 
     /// Checks that all requests can be satisfied. The error lists those that cannot.
@@ -31,13 +31,13 @@ impl<'a> FreeDevices<'a> {
 
     /// Allocates devices, in request order, for requests that [`FreeDevices::check`] accepted.
     pub fn take(&mut self, requests: &[DeviceRequest]) -> Vec<HeldDevice> {
-        let mut held = Vec::new();
+        let mut allocated = Vec::new();
         for at in self.match_requests(requests).into_iter().flatten() {
-            let (device, taken) = &mut self.devices[at];
-            *taken = !device.shared;
-            held.push(HeldDevice { key: device.key.clone(), shared: device.shared });
+            let (device, in_use) = &mut self.devices[at];
+            *in_use = !device.shared;
+            allocated.push(HeldDevice { key: device.key.clone(), shared: device.shared });
         }
-        held
+        allocated
     }
 
     /// Matches a device to each request. A device that fits two requests goes to the request
@@ -59,12 +59,12 @@ impl<'a> FreeDevices<'a> {
         served: &mut [Option<usize>],
         tried: &mut [bool],
     ) -> bool {
-        for (at, (device, taken)) in self.devices.iter().enumerate() {
-            if *taken || tried[at] || !device.ids.contains(&requests[request].id) {
+        for (at, (device, in_use)) in self.devices.iter().enumerate() {
+            if *in_use || tried[at] || !device.ids.contains(&requests[request].id) {
                 continue;
             }
             tried[at] = true;
-            let holder = served.iter().position(|held| *held == Some(at));
+            let holder = served.iter().position(|assigned| *assigned == Some(at));
             let free = match holder.filter(|_| !device.shared) {
                 None => true,
                 Some(holder) => self.assign(requests, holder, served, tried),

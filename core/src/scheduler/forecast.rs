@@ -33,40 +33,40 @@ pub struct Forecast {
 /// Predicts where the instances of this definition of `app` would run. Resources of the tasks that
 /// it replaces count as free.
 pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
-    let (kept, replaced) = split(state, app);
-    let wanted = app.instances.saturating_sub(count(&kept));
-    simulate(state, offers, app, (kept, replaced), wanted)
+    let (retained, replaced) = split(state, app);
+    let desired = app.instances.saturating_sub(count(&retained));
+    simulate(state, offers, app, (retained, replaced), desired)
 }
 
 /// Predicts where the pending instances would be placed. Tasks that are being replaced hold their
 /// resources until they have stopped, so new instances may have to wait for them.
 pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
-    let (kept, stopping): (Vec<_>, Vec<_>) = placed.partition(|i| i.goal == Goal::Running);
+    let (retained, stopping): (Vec<_>, Vec<_>) = placed.partition(|i| i.goal == Goal::Running);
     let waiting = state.instances_of(&app.id).filter(|i| i.is_waiting()).count();
     let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
-    let wanted = waiting.max(app.instances.saturating_sub(count(&kept)));
-    simulate(state, offers, app, (kept, stopping), wanted)
+    let desired = waiting.max(app.instances.saturating_sub(count(&retained)));
+    simulate(state, offers, app, (retained, stopping), desired)
 }
 
 fn simulate(
     state: &State,
     offers: Vec<Offer>,
     app: &App,
-    (kept, going): (Vec<&Instance>, Vec<&Instance>),
-    wanted: u32,
+    (retained, going): (Vec<&Instance>, Vec<&Instance>),
+    desired: u32,
 ) -> Forecast {
     let mut offers = without_reserved(state, offers);
     let silent = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
     let silent = silent.cloned().collect();
-    let mut forecast = Forecast { without_offer: silent, desired: wanted, ..Forecast::default() };
+    let mut forecast = Forecast { without_offer: silent, desired, ..Forecast::default() };
     return_resources(&mut offers, &going);
     // Like the scheduler, consider only tasks of this configuration for constraints.
     let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
-    let current = kept.iter().copied().filter(|i| state.is_current(i) && !moves(i));
+    let current = retained.iter().copied().filter(|i| state.is_current(i) && !moves(i));
     let current: Vec<&Instance> = current.collect();
     let placed = places(state, &current);
-    let mut reservations = idle(state, app, &kept);
+    let mut reservations = idle(state, app, &retained);
     let (missing, closed) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
     let demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
         .map(|number| Demand {
@@ -79,7 +79,7 @@ fn simulate(
             avoided: BTreeMap::new(),
         })
         .collect();
-    let offers = enrich_offers(&without(state, &app.id, &kept), offers, &demands);
+    let offers = enrich_offers(&without(state, &app.id, &retained), offers, &demands);
     let placement = place(&offers, &demands, &Policy::default());
     for decision in &placement.decisions {
         *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
@@ -100,16 +100,16 @@ fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Inst
     placed.partition(|i| i.goal == Goal::Running && same.is_some() && state.is_current(i))
 }
 
-/// Returns the app's reservations that no instance in `kept` uses. Its next tasks are placed there.
+/// Returns the app's reservations that no instance in `retained` uses. Its next tasks are placed there.
 fn idle<'a>(
     state: &'a State,
     app: &'a App,
-    kept: &[&Instance],
+    retained: &[&Instance],
 ) -> impl Iterator<Item = &'a Reservation> {
-    let kept: Vec<InstanceId> = kept.iter().map(|i| i.id.clone()).collect();
+    let retained: Vec<InstanceId> = retained.iter().map(|i| i.id.clone()).collect();
     state
         .instances_of(&app.id)
-        .filter(move |i| i.goal != Goal::Decommissioned && !kept.contains(&i.id))
+        .filter(move |i| i.goal != Goal::Decommissioned && !retained.contains(&i.id))
         .filter_map(|i| i.reservation.as_ref())
         .filter(|r| r.fits(app))
 }
@@ -132,9 +132,9 @@ fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlace> {
 }
 
 /// The part of the state on which ports depend, without the replaced instances of an app.
-fn without(state: &State, app_id: &AppId, kept: &[&Instance]) -> State {
+fn without(state: &State, app_id: &AppId, retained: &[&Instance]) -> State {
     let others = state.instances.values().filter(|i| i.app_id != *app_id);
-    let instances = others.chain(kept.iter().copied());
+    let instances = others.chain(retained.iter().copied());
     State {
         agents: state.agents.clone(),
         agent_settings: state.agent_settings.clone(),

@@ -69,14 +69,14 @@ struct OpenOffer<'a> {
 /// All demands for the same configuration of an app are assumed to have the same `placed`.
 pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Placement {
     // A port that any demand requests by number is never allocated as a dynamic port.
-    let named: BTreeSet<u16> =
+    let fixed_ports: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
     let mut open: Vec<OpenOffer<'_>> = offers
         .iter()
         .map(|offer| OpenOffer {
             offer,
             free: offer.free,
-            ports: FreePorts::new(offer, &named, policy.port_seed),
+            ports: FreePorts::new(offer, &fixed_ports, policy.port_seed),
             devices: FreeDevices::of(offer),
         })
         .collect();
@@ -126,10 +126,10 @@ fn choose(
     tally: &Tally,
     rules: &mut Rules,
 ) -> Result<usize, Objections> {
-    let most = open.iter().fold(Resources::default(), |most, o| Resources {
-        cpus_milli: most.cpus_milli.max(o.free.cpus_milli),
-        mem_bytes: most.mem_bytes.max(o.free.mem_bytes),
-        ..most
+    let max_free = open.iter().fold(Resources::default(), |max_free, o| Resources {
+        cpus_milli: max_free.cpus_milli.max(o.free.cpus_milli),
+        mem_bytes: max_free.mem_bytes.max(o.free.mem_bytes),
+        ..max_free
     });
     let mut objections = Vec::new();
     let mut best = None;
@@ -140,10 +140,10 @@ fn choose(
             let key = (
                 demand.avoided.get(&offer.agent_id),
                 tally.tasks_on(&offer.hostname),
-                Reverse(free_score(&candidate.free, &most)),
+                Reverse(free_score(&candidate.free, &max_free)),
                 &offer.agent_id,
             );
-            if best.as_ref().is_none_or(|(least, _)| key < *least) {
+            if best.as_ref().is_none_or(|(best_key, _)| key < *best_key) {
                 best = Some((key, index));
             }
         }
@@ -155,10 +155,10 @@ fn choose(
 /// Returns the roles whose resources an app accepts: its `acceptedResourceRoles` if set, otherwise
 /// its own role and `*`.
 fn accepted_roles(app: &App) -> impl Iterator<Item = &str> {
-    let named = app.accepted_resource_roles.iter().flatten().map(String::as_str);
+    let explicit = app.accepted_resource_roles.iter().flatten().map(String::as_str);
     let usual = app.accepted_resource_roles.is_none();
-    let own = usual.then(|| app.role.as_deref().filter(|role| *role != ROLE_ANY)).flatten();
-    named.chain(usual.then_some(ROLE_ANY)).chain(own)
+    let app_role = usual.then(|| app.role.as_deref().filter(|role| *role != ROLE_ANY)).flatten();
+    explicit.chain(usual.then_some(ROLE_ANY)).chain(app_role)
 }
 
 /// Whether an app accepts the resources of an agent with these roles.
@@ -177,9 +177,9 @@ pub(crate) fn accepts(app: &App, place: &TaskPlace, placed: &[TaskPlace]) -> boo
 
 /// Scores free capacity as the sum of free CPU and free memory, each relative to the maximum among
 /// all agents.
-fn free_score(free: &Resources, most: &Resources) -> u128 {
-    let share = |part: u64, whole: u64| u128::from(part) * 1_000_000 / u128::from(whole.max(1));
-    share(free.cpus_milli, most.cpus_milli) + share(free.mem_bytes, most.mem_bytes)
+fn free_score(free: &Resources, max_free: &Resources) -> u128 {
+    let share = |part: u64, total: u64| u128::from(part) * 1_000_000 / u128::from(total.max(1));
+    share(free.cpus_milli, max_free.cpus_milli) + share(free.mem_bytes, max_free.mem_bytes)
 }
 
 /// Returns all reasons for declining an offer, in the order in which Marathon checks them.
@@ -205,17 +205,17 @@ fn reasons_against(
     }
     if !open.offer.forbids.is_empty() {
         let needs = app.permissions();
-        let refused = needs.intersection(&open.offer.forbids);
+        let forbidden = needs.intersection(&open.offer.forbids);
         let host = &open.offer.hostname;
-        reasons.extend(refused.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
+        reasons.extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
     }
     if app.id.is_job() && !open.offer.knows_jobs {
         reasons.push(Reason::JobsUnsupported { host: open.offer.hostname.clone() });
     }
     let missing = demand.missing_secrets.iter();
     reasons.extend(missing.map(|name| Reason::SecretMissing { name: name.clone() }));
-    if let Some(kept) = demand.reservation.filter(|r| r.agent_id != open.offer.agent_id) {
-        reasons.push(Reason::NoCorrespondingReservationFound { host: kept.host.clone() });
+    if let Some(reservation) = demand.reservation.filter(|r| r.agent_id != open.offer.agent_id) {
+        reasons.push(Reason::NoCorrespondingReservationFound { host: reservation.host.clone() });
     }
     match demand.ineligible.get(&open.offer.agent_id) {
         Some(Ineligibility::Draining) => {

@@ -18,37 +18,37 @@ pub(super) struct FreePorts {
 }
 
 impl FreePorts {
-    pub fn new(offer: &Offer, named: &BTreeSet<u16>, seed: u64) -> Self {
+    pub fn new(offer: &Offer, fixed_ports: &BTreeSet<u16>, seed: u64) -> Self {
         let ranges = without_ports(&offer.ports, &offer.own_ports);
-        let named: Vec<u16> = named.iter().copied().collect();
-        let any = without_ports(&ranges, &named);
+        let fixed_ports: Vec<u16> = fixed_ports.iter().copied().collect();
+        let any = without_ports(&ranges, &fixed_ports);
         Self { all: ranges, any, start: seed, own: offer.own_ports.clone() }
     }
 
     /// Whether a task with these requests can get its ports.
     pub fn check(&self, requests: &[PortRequest]) -> Result<(), Reason> {
-        let mut own: Vec<(u16, Protocol)> = Vec::new();
+        let mut requested: Vec<(u16, Protocol)> = Vec::new();
         let mut missing = Vec::new();
         for request in requests {
             let Some(port) = request.fixed else { continue };
-            let twice = own.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
+            let twice = requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
             if twice || !self.all.iter().any(|range| range.contains(port)) {
                 missing.push(port);
             }
-            own.push((port, request.protocol));
+            requested.push((port, request.protocol));
         }
         let any = requests.iter().filter(|r| r.fixed.is_none()).count() as u64;
         if missing.is_empty() && any <= count(&self.any) {
             return Ok(());
         }
-        let wanted = u32::try_from(requests.len()).unwrap_or(u32::MAX);
-        let own = missing.iter().filter(|port| self.own.contains(port)).copied().collect();
-        Err(Reason::InsufficientPorts { wanted, missing, own })
+        let required = u32::try_from(requests.len()).unwrap_or(u32::MAX);
+        let system_ports = missing.iter().filter(|port| self.own.contains(port)).copied().collect();
+        Err(Reason::InsufficientPorts { wanted: required, missing, own: system_ports })
     }
 
     /// Allocates ports for requests that [`FreePorts::check`] accepted.
     pub fn take(&mut self, requests: &[PortRequest]) -> Vec<u16> {
-        let mut taken = Vec::new();
+        let mut allocated = Vec::new();
         for request in requests {
             let port = request.fixed.or_else(|| {
                 let free = count(&self.any);
@@ -57,10 +57,10 @@ impl FreePorts {
                 self.any = without_ports(&self.any, port.as_slice());
                 port
             });
-            taken.extend(port);
+            allocated.extend(port);
         }
-        self.all = without_ports(&self.all, &taken);
-        taken
+        self.all = without_ports(&self.all, &allocated);
+        allocated
     }
 }
 
@@ -100,9 +100,9 @@ pub(super) fn with_fixed_ports(
     mut offers: Vec<Offer>,
     demands: &[Demand<'_>],
 ) -> Vec<Offer> {
-    let named: BTreeSet<u16> =
+    let fixed_ports: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
-    if named.is_empty() {
+    if fixed_ports.is_empty() {
         return offers;
     }
     for offer in &mut offers {
@@ -110,7 +110,7 @@ pub(super) fn with_fixed_ports(
         let used = state.used_on(&offer.agent_id).ports;
         let lent =
             |port: u16| agent.ports.iter().chain(&offer.ports).any(|range| range.contains(port));
-        let extra: Vec<PortRange> = named
+        let extra: Vec<PortRange> = fixed_ports
             .iter()
             .filter(|port| !lent(**port) && !used.contains(port))
             .map(|port| PortRange { begin: *port, end: *port })

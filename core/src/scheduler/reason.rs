@@ -141,11 +141,11 @@ impl Reason {
             Reason::InsufficientGpus { need, free } => {
                 describe_shortage("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
-            Reason::InsufficientPorts { wanted, missing, .. } if missing.is_empty() => {
-                format!("not enough free host ports (needs {wanted})")
+            Reason::InsufficientPorts { wanted: required, missing, .. } if missing.is_empty() => {
+                format!("not enough free host ports (needs {required})")
             }
-            Reason::InsufficientPorts { own, .. } if !own.is_empty() => {
-                format!("host port {} is used by bramble", numbers(own))
+            Reason::InsufficientPorts { own: system_ports, .. } if !system_ports.is_empty() => {
+                format!("host port {} is used by bramble", numbers(system_ports))
             }
             Reason::InsufficientPorts { missing, .. } => {
                 format!("host port {} is in use", numbers(missing))
@@ -204,7 +204,7 @@ impl Reason {
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
                 "request fewer host ports".to_string()
             }
-            Reason::InsufficientPorts { own, .. } if !own.is_empty() => {
+            Reason::InsufficientPorts { own: system_ports, .. } if !system_ports.is_empty() => {
                 "choose another port, or start the node with a different --http (API) or \
                  --quic (cluster)"
                     .to_string()
@@ -256,15 +256,15 @@ const WHOLE_FROM: u128 = 100;
 /// Formats `value / unit`, rounded up. Small values keep their decimals.
 fn up(value: u64, unit: u64) -> String {
     let thousandths = (u128::from(value) * 1000).div_ceil(u128::from(unit));
-    let whole = thousandths.div_ceil(1000);
-    if whole >= WHOLE_FROM { whole.to_string() } else { decimal(thousandths) }
+    let integer = thousandths.div_ceil(1000);
+    if integer >= WHOLE_FROM { integer.to_string() } else { decimal(thousandths) }
 }
 
 /// Like [`up`], but rounds down.
 fn down(value: u64, unit: u64) -> String {
     let thousandths = u128::from(value) * 1000 / u128::from(unit);
-    let whole = thousandths / 1000;
-    if whole >= WHOLE_FROM { whole.to_string() } else { decimal(thousandths) }
+    let integer = thousandths / 1000;
+    if integer >= WHOLE_FROM { integer.to_string() } else { decimal(thousandths) }
 }
 
 fn decimal(thousandths: u128) -> String {

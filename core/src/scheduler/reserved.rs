@@ -7,8 +7,8 @@ use crate::model::{Offer, State};
 pub fn without_reserved(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> {
     let reserved = state.reserved();
     for offer in &mut offers {
-        if let Some(taken) = reserved.get(&offer.agent_id) {
-            offer.free = offer.free.minus(taken);
+        if let Some(reserved_resources) = reserved.get(&offer.agent_id) {
+            offer.free = offer.free.minus(reserved_resources);
         }
     }
     offers

@@ -4,17 +4,17 @@ use super::{Offer, forecast_pending};
 use crate::model::{Instance, State, Time};
 
 /// Returns why a run is pending; empty if the run has a task or can be scheduled now.
-pub fn run_pending_reason(state: &State, offers: Vec<Offer>, one: &Instance, now: Time) -> String {
-    let Some(run) = one.owner.run().filter(|_| one.task.is_none()) else { return String::new() };
+pub fn run_pending_reason(state: &State, offers: Vec<Offer>, instance: &Instance, now: Time) -> String {
+    let Some(run) = instance.owner.run().filter(|_| instance.task.is_none()) else { return String::new() };
     if let Some(failed) = &run.failed {
-        let number = one.incarnation.saturating_sub(1);
-        let told = format!("attempt {number} failed: {}", failed.message);
+        let number = instance.incarnation.saturating_sub(1);
+        let message = format!("attempt {number} failed: {}", failed.message);
         return match run.delay.until.since_ms(now).div_ceil(1000) {
-            0 => told,
-            seconds => format!("{told}; retrying in {seconds} s"),
+            0 => message,
+            seconds => format!("{message}; retrying in {seconds} s"),
         };
     }
-    if state.waits_for_run(one) {
+    if state.waits_for_run(instance) {
         return "waiting for another run of this job".into();
     }
     if let Some(secret) = state.missing_secrets(&run.app).first() {

@@ -86,11 +86,11 @@ fn values_are_compared_as_they_are_printed() {
     for (attribute, operator, value, earlier, accepted) in rows {
         let placed: Vec<TaskPlace> =
             earlier.iter().map(|v| ("other".to_string(), attributes(&[("a", v)]))).collect();
-        let here = attributes(&[("a", attribute)]);
-        let host = Host { name: "h", attributes: &here };
+        let host_attributes = attributes(&[("a", attribute)]);
+        let host = Host { name: "h", attributes: &host_attributes };
         let rule = rule("a", *operator, *value);
-        let held = Rules::default().is_satisfied(&rule, host, &Tally::of(placed.iter()));
-        assert_eq!(held, *accepted, "{attribute} {rule:?} {earlier:?}");
+        let satisfied = Rules::default().is_satisfied(&rule, host, &Tally::of(placed.iter()));
+        assert_eq!(satisfied, *accepted, "{attribute} {rule:?} {earlier:?}");
     }
 }
 
@@ -113,12 +113,12 @@ fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
     ] {
         for field in ["rack", "@region", "@zone"] {
             let host = Host { name: "h", attributes: &none };
-            let held = Rules::default().is_satisfied(
+            let satisfied = Rules::default().is_satisfied(
                 &rule(field, operator, value),
                 host,
                 &Tally::default(),
             );
-            assert_eq!(held, operator == Unlike, "{field} {operator:?}");
+            assert_eq!(satisfied, operator == Unlike, "{field} {operator:?}");
         }
     }
 }
@@ -143,18 +143,18 @@ fn roles_are_matched_between_apps_and_agents() {
         (Some(&["a", "gpu"]), None, &["b", "gpu"], true),
         (Some(&["a"]), Some("gpu"), &["gpu"], false),
     ];
-    for (accepted, own, lent, taken) in rows {
+    for (accepted, app_role, lent, matches) in rows {
         let mut app = small("/a");
         app.accepted_resource_roles =
             accepted.map(|roles| roles.iter().map(|r| r.to_string()).collect());
-        app.role = own.map(str::to_string);
+        app.role = app_role.map(str::to_string);
         let mut offer = offer("n1", 100, 100);
         offer.roles = lent.iter().map(|r| r.to_string()).collect();
         let placement = place(&[offer], &demands(&[leak(app)]), &Policy::default());
         let reasons: Vec<&str> =
             placement.refused.iter().flat_map(|r| &r.per_agent[0].1).map(Reason::as_str).collect();
-        let expected: &[&str] = if *taken { &[] } else { &["UnfulfilledRole"] };
-        assert_eq!(reasons, expected, "{accepted:?} {own:?} {lent:?}");
+        let expected: &[&str] = if *matches { &[] } else { &["UnfulfilledRole"] };
+        assert_eq!(reasons, expected, "{accepted:?} {app_role:?} {lent:?}");
     }
 }
 
@@ -270,11 +270,11 @@ fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
     let (extract, executable, cache) = (false, false, false);
     let uri = "file:///etc/motd".into();
     app.fetch = vec![Fetch { uri, extract, executable, cache, dest_path: None }];
-    let (app, plain) = (leak(app), leak(small("/b")));
-    let placement = place(&[careful.clone(), open], &demands(&[app, plain]), &Policy::default());
+    let (app, unprivileged) = (leak(app), leak(small("/b")));
+    let placement = place(&[careful.clone(), open], &demands(&[app, unprivileged]), &Policy::default());
     assert_eq!(hosts(&placement), ["n2", "n1"]);
-    let refused = place(&[careful], &demands(&[app]), &Policy::default()).refused.remove(0);
-    let reason = &refused.per_agent[0].1[0];
+    let refusal = place(&[careful], &demands(&[app]), &Policy::default()).refused.remove(0);
+    let reason = &refusal.per_agent[0].1[0];
     assert_eq!(
         reason.describe(),
         "apps that use host files or devices are not allowed on this node"
@@ -305,11 +305,11 @@ fn a_refusal_names_all_that_is_missing() {
             Reason::InsufficientPorts { wanted: 5, missing: vec![], own: vec![] },
         ]
     );
-    let order: Vec<usize> = reasons
+    let positions: Vec<usize> = reasons
         .iter()
         .filter_map(|r| Reason::FUNNEL.iter().position(|name| *name == r.as_str()))
         .collect();
-    assert!(order.is_sorted());
+    assert!(positions.is_sorted());
 }
 
 fn port(port: u16, protocol: Protocol) -> PortDefinition {

@@ -107,18 +107,18 @@ impl DnsRecords {
             return None;
         }
         let mut targets = Vec::new();
-        let mut known = port.is_none();
+        let mut port_found = port.is_none();
         for service in self.services(app)? {
-            let wanted = service.ports.iter().enumerate().filter(|(_, at)| {
-                let named = port.is_none_or(|port| {
+            let selected = service.ports.iter().enumerate().filter(|(_, at)| {
+                let name_matches = port.is_none_or(|port| {
                     at.name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(port))
                 });
-                known |= named;
-                named && supports_protocol(at.protocol, protocol)
+                port_found |= name_matches;
+                name_matches && supports_protocol(at.protocol, protocol)
             });
-            let wanted: Vec<usize> = wanted.map(|(at, _)| at).collect();
+            let selected: Vec<usize> = selected.map(|(at, _)| at).collect();
             for backend in service.serving() {
-                let ports = wanted.iter().filter_map(|at| backend.ports.get(*at));
+                let ports = selected.iter().filter_map(|at| backend.ports.get(*at));
                 let ports = ports.filter(|port| **port != 0);
                 targets.extend(ports.map(|port| SrvTarget {
                     name: task_name(app, &backend.task_id),
@@ -127,7 +127,7 @@ impl DnsRecords {
                 }));
             }
         }
-        known.then_some(targets)
+        port_found.then_some(targets)
     }
 
     /// Every app with its name, and the names of its tasks.
@@ -141,8 +141,8 @@ impl DnsRecords {
         })
     }
 
-    fn nodes(&self, wanted: impl Fn(&NodeAddress) -> bool) -> Vec<IpAddr> {
-        self.table.nodes.iter().filter(|node| wanted(node)).map(|node| node.ip).collect()
+    fn nodes(&self, predicate: impl Fn(&NodeAddress) -> bool) -> Vec<IpAddr> {
+        self.table.nodes.iter().filter(|node| predicate(node)).map(|node| node.ip).collect()
     }
 
     /// Resolves `master0`, `master1` and so on.
@@ -179,7 +179,7 @@ impl DnsRecords {
         });
         tasks
             .find(|(name, backend)| task_label(name, &backend.task_id) == label)
-            .map(|(_, own)| own)
+            .map(|(_, matched)| matched)
     }
 }
 
@@ -231,6 +231,6 @@ fn task_label(label: &str, id: &TaskId) -> String {
         hash /= 32;
     }
     // The result must fit into one DNS label.
-    let room = LABEL_MAX - HASH_CHARS - "--s0".len();
-    format!("{}-{text}-s0", &label[..label.len().min(room)])
+    let max_len = LABEL_MAX - HASH_CHARS - "--s0".len();
+    format!("{}-{text}-s0", &label[..label.len().min(max_len)])
 }

@@ -50,8 +50,8 @@ impl AcmeChallenge {
     pub fn respond(&self, host: &str, path: &str) -> Option<String> {
         let token = path.strip_prefix("/.well-known/acme-challenge/")?;
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        let asked = host == self.host && !token.is_empty() && token.chars().all(good);
-        asked.then(|| format!("{token}.{}", self.thumbprint))
+        let is_challenge = host == self.host && !token.is_empty() && token.chars().all(good);
+        is_challenge.then(|| format!("{token}.{}", self.thumbprint))
     }
 }
 
@@ -75,9 +75,9 @@ impl HttpRoute {
         if hosts.is_empty() || is_disabled(labels, index) {
             return None;
         }
-        let mut words = get("PATH").unwrap_or_default().split_whitespace().peekable();
-        let any_case = words.next_if_eq(&"-i").is_some();
-        let paths: Vec<String> = words.map(str::to_string).collect();
+        let mut tokens = get("PATH").unwrap_or_default().split_whitespace().peekable();
+        let any_case = tokens.next_if_eq(&"-i").is_some();
+        let paths: Vec<String> = tokens.map(str::to_string).collect();
         let weight = get("BACKEND_WEIGHT").and_then(|weight| weight.parse().ok()).unwrap_or(0);
         Some(HttpRoute {
             hosts,
@@ -178,8 +178,8 @@ impl<T: Clone> HttpRoutes<T> {
     /// Sorts the routes by priority. Must be called after the last route is added.
     pub fn sort(&mut self) {
         for routes in self.0.values_mut() {
-            routes.sort_by(|one, other| {
-                (other.route.weight, &one.app).cmp(&(one.route.weight, &other.app))
+            routes.sort_by(|first, other| {
+                (other.route.weight, &first.app).cmp(&(first.route.weight, &other.app))
             });
         }
     }
@@ -202,8 +202,8 @@ impl<T: Clone> HttpRoutes<T> {
         for routed in self.0.get(host)? {
             let Some(length) = routed.route.matches(path) else { continue };
             match best {
-                Some((known, _)) if known.route.weight > routed.route.weight => break,
-                Some((_, known)) if known >= length => {}
+                Some((current, _)) if current.route.weight > routed.route.weight => break,
+                Some((_, current)) if current >= length => {}
                 _ => best = Some((routed, length)),
             }
         }

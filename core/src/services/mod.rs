@@ -166,13 +166,13 @@ pub fn services(
     let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
     let holders = PortOwners::of(state, &ports);
     let mut table = BTreeMap::new();
-    for (id, own) in &ports {
-        let mut ports = own.clone();
+    for (id, app_ports) in &ports {
+        let mut ports = app_ports.clone();
         ports.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
         let tasks = backends.remove(id).unwrap_or_default().into_iter();
         let service = Service { ports, backends: tasks.map(|(task, _)| task).collect() };
-        let known = before.get(*id).filter(|known| ***known == service);
-        table.insert((*id).clone(), known.cloned().unwrap_or_else(|| service.into()));
+        let cached = before.get(*id).filter(|cached| ***cached == service);
+        table.insert((*id).clone(), cached.cloned().unwrap_or_else(|| service.into()));
     }
     (table, next)
 }
@@ -181,10 +181,10 @@ pub fn services(
 pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
-    let mut own = all.get(id).cloned().unwrap_or_default();
+    let mut ports = all.get(id).cloned().unwrap_or_default();
     let holders = PortOwners::of(state, &all);
-    own.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
-    own
+    ports.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
+    ports
 }
 
 /// Returns the backend for a running task and, if it only needs to run for longer, when it will be
@@ -204,25 +204,25 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
 /// Returns a task's ports in the order of the current definition, with 0 for ports that the task
 /// was started without.
 fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
-    let (Some(record), Some(own)) = (state.apps.get(&instance.app_id), state.app_of(instance))
+    let (Some(record), Some(instance_app)) = (state.apps.get(&instance.app_id), state.app_of(instance))
     else {
         return task.ports.clone();
     };
-    if record.app.version == own.version {
+    if record.app.version == instance_app.version {
         return task.ports.clone();
     }
-    let (now, then) = (ports::ports(&record.app), ports::ports(own));
+    let (now, then) = (ports::ports(&record.app), ports::ports(instance_app));
     let same = |port: &ServicePort, other: &ServicePort| {
         (port.number != 0 && port.number == other.number)
             || (port.name.is_some() && port.name == other.name)
     };
-    let place = |(at, port): (usize, &ServicePort)| {
-        let named = then.iter().position(|other| same(port, other));
+    let port_index = |(at, port): (usize, &ServicePort)| {
+        let matched = then.iter().position(|other| same(port, other));
         // The app has a single port, whose number has changed.
-        let place = named.or((now.len() == 1 && then.len() == 1).then_some(at));
-        place.and_then(|place| task.ports.get(place)).copied().unwrap_or(0)
+        let port_index = matched.or((now.len() == 1 && then.len() == 1).then_some(at));
+        port_index.and_then(|port_index| task.ports.get(port_index)).copied().unwrap_or(0)
     };
-    now.iter().enumerate().map(place).collect()
+    now.iter().enumerate().map(port_index).collect()
 }
 
 /// Returns the advertised IP address of an agent, if it has reported one.

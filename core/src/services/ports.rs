@@ -83,8 +83,8 @@ impl Vip {
         let (name, port) = text.trim().rsplit_once(':')?;
         let name: String = name.chars().filter(|c| *c != '/').collect();
         let port = port.parse().ok().filter(|port| *port != 0)?;
-        let known = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let good = !name.is_empty() && name.chars().all(known);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+        let good = !name.is_empty() && name.chars().all(is_allowed);
         good.then(|| Vip { name: name.to_ascii_lowercase(), port })
     }
 }
@@ -105,11 +105,11 @@ impl ServicePort {
     }
 
     /// Applies the app's labels and the port's own labels to the port with this index.
-    fn with_labels(self, index: usize, app: &Labels, own: &Labels) -> ServicePort {
-        let vips = own.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
-        let (mut options, route) = (options(app, own).0, HttpRoute::of(app, index));
+    fn with_labels(self, index: usize, app: &Labels, port_labels: &Labels) -> ServicePort {
+        let vips = port_labels.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
+        let (mut options, route) = (options(app, port_labels).0, HttpRoute::of(app, index));
         // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
-        let explicit = own.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
+        let explicit = port_labels.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
         let guarded = route.as_ref().is_some_and(|route| route.user.is_some());
         options.route_only |= (guarded && !explicit) || http::is_disabled(app, index);
         ServicePort {
@@ -238,17 +238,17 @@ impl<'a> PortOwners<'a> {
 
     /// Returns the numbers of `port` that another app owns, each with its owner.
     pub fn taken(&self, app: &AppId, port: &ServicePort) -> BTreeMap<u16, AppId> {
-        let mut taken = BTreeMap::new();
+        let mut conflicts = BTreeMap::new();
         for number in port.numbers() {
             let vip = port.vips.iter().find(|vip| vip.port == number);
             for udp in transports(port.protocol) {
                 let Some(holder) = self.0.get(&(udp, number)) else { continue };
                 if holder.app != app && (vip.is_none() || holder.vip != vip) {
-                    taken.insert(number, holder.app.clone());
+                    conflicts.insert(number, holder.app.clone());
                 }
             }
         }
-        taken
+        conflicts
     }
 }
 

@@ -27,12 +27,12 @@ fn names() -> DnsRecords {
     };
     let services = [("/prod/web", web), ("/slow", slow), ("/idle", Service::default())];
     let services = services.map(|(id, service)| (AppId::new(id), service.into()));
-    let node = |number: u8, agent, master, leads| NodeAddress {
+    let node = |number: u8, agent, master, is_leader| NodeAddress {
         name: format!("pi-{number}"),
         ip: IpAddr::from([10, 0, 0, number]),
         agent,
         master,
-        leads,
+        leads: is_leader,
     };
     let nodes =
         vec![node(1, true, true, false), node(2, false, true, true), node(3, true, false, false)];

@@ -21,9 +21,9 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
         }
         RolloutKind::Canary { .. } => {
             let Some(percent) = rollout_options(app).0.canary_percent() else { return };
-            let ready = |wanted: bool| {
+            let ready = |want_new: bool| {
                 let ready =
-                    |(task, new): &&Versioned| *new == wanted && task.readiness == Readiness::Ready;
+                    |(task, new): &&Versioned| *new == want_new && task.readiness == Readiness::Ready;
                 tasks.iter().filter(ready).count() as u32
             };
             // The tasks of each version share that version's percentage.
@@ -31,15 +31,15 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
             if new == 0 || old == 0 {
                 return;
             }
-            let most = greatest_divisor(new, old);
+            let divisor = greatest_divisor(new, old);
             for (task, is_new) in tasks {
-                task.weight = if *is_new { new / most } else { old / most };
+                task.weight = if *is_new { new / divisor } else { old / divisor };
             }
         }
         RolloutKind::Rolling => {}
     }
 }
 
-fn greatest_divisor(one: u32, other: u32) -> u32 {
-    if other == 0 { one } else { greatest_divisor(other, one % other) }
+fn greatest_divisor(value: u32, other: u32) -> u32 {
+    if other == 0 { value } else { greatest_divisor(other, value % other) }
 }

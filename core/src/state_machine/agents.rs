@@ -26,12 +26,12 @@ pub(super) fn change(
     if let Some(roles) = &change.roles {
         settings.roles.clone_from(roles);
     }
-    let most = AGENT_SETTINGS_MAX as usize;
-    if settings.attributes.len() > most || settings.roles.len() > most {
+    let max = AGENT_SETTINGS_MAX as usize;
+    if settings.attributes.len() > max || settings.roles.len() > max {
         return Err(Rejection::AgentSettingsFull { max: AGENT_SETTINGS_MAX });
     }
-    let known = state.agent_settings.get(agent_id);
-    if known.cloned().unwrap_or_default() == settings {
+    let existing = state.agent_settings.get(agent_id);
+    if existing.cloned().unwrap_or_default() == settings {
         return Ok(Vec::new());
     }
     match settings.attributes.is_empty() && settings.roles.is_empty() {

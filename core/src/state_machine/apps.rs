@@ -111,9 +111,9 @@ pub(super) fn deploy_change(
 fn cancellation_event(
     id: DeploymentId,
     deployment: Arc<Deployment>,
-    undoes: Option<&RollbackOf>,
+    rollback_of: Option<&RollbackOf>,
 ) -> Event {
-    match undoes.filter(|undo| undo.id == id) {
+    match rollback_of.filter(|undo| undo.id == id) {
         Some(undo) => Event::DeploymentUndone { id, deployment, reason: undo.reason.clone() },
         None => Event::DeploymentCancelled { id, deployment },
     }
@@ -153,7 +153,7 @@ fn deployment(
     state: &State,
     id: &DeploymentId,
     draft: &Draft,
-    undoes: Option<RollbackOf>,
+    rollback_of: Option<RollbackOf>,
 ) -> Result<Deployment, Rejection> {
     let (plan, original, target) = planned(scope::of(state, draft), draft)?;
     debug_assert_eq!(
@@ -163,7 +163,7 @@ fn deployment(
     );
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
     let mut deployment =
-        Deployment { id, version, plan, current_step: 0, original, target, rollouts, undoes };
+        Deployment { id, version, plan, current_step: 0, original, target, rollouts, undoes: rollback_of };
     // A rollback never gets a rollout; otherwise two versions could replace each other forever.
     if deployment.undoes.is_none() {
         deployment.rollouts = rollouts::of(state, &deployment);
@@ -234,11 +234,11 @@ fn create(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     let (id, version) = (app.id.clone(), app.version);
     let added_checks = app.health_checks.clone();
     let mut record = AppRecord::new(app);
-    if let Some(gone) = state.leaving.remove(&id) {
+    if let Some(removed) = state.leaving.remove(&id) {
         // Tasks of the removed app are still stopping. Retain their definitions so that they are
         // not mistaken for tasks of the new app.
-        record.versions = gone.versions;
-        record.versions.push(gone.app);
+        record.versions = removed.versions;
+        record.versions.push(removed.app);
         record.versions.retain({
             let used = used_versions(state, &id);
             move |app| used.contains(&app.version)

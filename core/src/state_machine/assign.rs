@@ -78,7 +78,7 @@ fn check(
         return Err(RefusedAssignment::Unsuitable);
     }
     let fresh = match &instance.reservation {
-        Some(kept) if kept.agent_id != agent.id => return Err(RefusedAssignment::NotReserved),
+        Some(reservation) if reservation.agent_id != agent.id => return Err(RefusedAssignment::NotReserved),
         Some(_) => None,
         None => Reservation::of(app, &instance.id, agent),
     };
@@ -118,8 +118,8 @@ fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePl
 /// is gone.
 fn devices_are_valid(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
     let free = |(at, device): (usize, &HeldDevice)| {
-        let own = devices.iter().take(at);
-        !used.devices.iter().chain(own).any(|held| held.excludes(device))
+        let earlier = devices.iter().take(at);
+        !used.devices.iter().chain(earlier).any(|allocated| allocated.excludes(device))
     };
     app.devices().len() == devices.len() && devices.iter().enumerate().all(free)
 }
@@ -131,17 +131,17 @@ fn ports_are_valid(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> boo
     if requests.len() != ports.len() {
         return false;
     }
-    let mut own: Vec<(u16, Protocol)> = Vec::new();
+    let mut requested: Vec<(u16, Protocol)> = Vec::new();
     for (request, &port) in requests.iter().zip(ports) {
         let allowed = match request.fixed {
             Some(fixed) => fixed == port,
             None => agent.ports.iter().any(|range| range.contains(port)),
         };
-        let twice = own.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
+        let twice = requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
         if port == 0 || !allowed || twice || used.ports.contains(&port) {
             return false;
         }
-        own.push((port, request.protocol));
+        requested.push((port, request.protocol));
     }
     true
 }

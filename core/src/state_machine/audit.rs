@@ -24,7 +24,7 @@ pub(super) fn record_request(
     let mut deeds: BTreeMap<AppId, AuditEntry> = BTreeMap::new();
     match command {
         Command::ChangeApps { .. } | Command::ChangeGroup { .. } | Command::RollBack { .. } => {
-            let deed = match command {
+            let entry = match command {
                 Command::RollBack { .. } => AuditEntry::TakenBack,
                 _ => AuditEntry::Deployed,
             };
@@ -32,13 +32,13 @@ pub(super) fn record_request(
                 Event::DeploymentStarted { deployment, .. } => Some(deployment),
                 _ => None,
             });
-            deeds.extend(started.flat_map(|one| one.affected()).map(|app| (app, deed.clone())));
+            deeds.extend(started.flat_map(|active| active.affected()).map(|app| (app, entry.clone())));
         }
         Command::StayStopped { app_id } => {
             deeds.insert(app_id.clone(), AuditEntry::Stopped { tasks: 0 });
         }
         Command::Promote { id } => {
-            let apps = state.deployments.get(id).map(|one| one.affected());
+            let apps = state.deployments.get(id).map(|active| active.affected());
             deeds.extend(apps.into_iter().flatten().map(|app| (app, AuditEntry::Promoted)));
         }
         Command::Decommission { ids } => {
@@ -57,9 +57,9 @@ pub(super) fn record_request(
         _ => {}
     }
     let at = state.now;
-    for (id, deed) in deeds {
+    for (id, entry) in deeds {
         let Some(record) = state.apps.get_mut(&id) else { continue };
-        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), deed };
+        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), deed: entry };
         add(&mut record.notes, note);
     }
 }
@@ -70,7 +70,7 @@ pub(super) fn add(notes: &mut VecDeque<AuditRecord>, note: AuditRecord) {
     notes.push_back(note);
     if notes.iter().filter(|note| scaled(note)).count() > SCALINGS_MAX {
         let oldest = notes.iter().position(scaled);
-        oldest.and_then(|place| notes.remove(place));
+        oldest.and_then(|index| notes.remove(index));
     }
     while notes.len() > AUDIT_RECORDS_MAX {
         notes.pop_front();

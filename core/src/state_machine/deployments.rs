@@ -39,7 +39,7 @@ pub(super) fn advance(
     rollouts::leave_step(changed, state.now);
     changed.current_step = next;
     rollouts::enter_step(changed, state.now);
-    let shown = deployment.clone();
+    let snapshot = deployment.clone();
     let restarts: Vec<AppId> = deployment
         .current_actions()
         .iter()
@@ -53,7 +53,7 @@ pub(super) fn advance(
             record.delay = LaunchDelay::default();
         }
     }
-    Ok(vec![Event::DeploymentStep { id: id.clone(), step: next, deployment: shown }])
+    Ok(vec![Event::DeploymentStep { id: id.clone(), step: next, deployment: snapshot }])
 }
 
 /// The number of steps after the current one that only scale apps without instances to zero.

@@ -44,7 +44,7 @@ pub(super) fn draft(
             }
         };
         match (change, current(state, &apps, id)) {
-            (AppChange::Create(_), Some(known)) => return Err(exists(known)),
+            (AppChange::Create(_), Some(existing)) => return Err(exists(existing)),
             (AppChange::Create(_) | AppChange::Reuse { .. }, None) | (_, Some(_)) => {}
             (_, None) => return Err(Rejection::AppUnknown(id.clone())),
         }
@@ -74,30 +74,30 @@ pub(super) fn current<'a>(
     }
 }
 
-fn exists(known: &App) -> Rejection {
-    let id = known.id.clone();
-    if known.is_pod() { Rejection::PodExists(id) } else { Rejection::AppExists(id) }
+fn exists(existing: &App) -> Rejection {
+    let id = existing.id.clone();
+    if existing.is_pod() { Rejection::PodExists(id) } else { Rejection::AppExists(id) }
 }
 
 /// Rejects turning an app into a pod or the reverse, because its tasks, versions and clients all
 /// assume one kind.
 fn check_kinds(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Result<(), Rejection> {
     let drafted = apps.values().flatten();
-    let known = drafted.filter_map(|app| Some((app, &state.apps.get(&app.id)?.app)));
-    match known.into_iter().find(|(app, known)| app.is_pod() != known.is_pod()) {
-        Some((_, known)) => Err(exists(known)),
+    let existing = drafted.filter_map(|app| Some((app, &state.apps.get(&app.id)?.app)));
+    match existing.into_iter().find(|(app, existing)| app.is_pod() != existing.is_pod()) {
+        Some((_, existing)) => Err(exists(existing)),
         None => Ok(()),
     }
 }
 
 /// An app may not have the path of a group that contains another app.
 fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Result<(), Rejection> {
-    let lives = |id: &AppId| current(state, apps, id).is_some();
-    for id in apps.keys().filter(|id| lives(id) && !state.apps.contains_key(*id)) {
+    let app_exists = |id: &AppId| current(state, apps, id).is_some();
+    for id in apps.keys().filter(|id| app_exists(id) && !state.apps.contains_key(*id)) {
         let parents = id.0.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
         for (at, _) in parents {
             let parent = AppId::new(&id.0[..at]);
-            if lives(&parent) {
+            if app_exists(&parent) {
                 return Err(Rejection::PathTaken(parent, id.clone()));
             }
         }
@@ -108,7 +108,7 @@ fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Resul
         let child = stored
             .take_while(|k| k.0.starts_with(&below))
             .chain(drafted.take_while(|k| k.0.starts_with(&below)))
-            .find(|k| lives(k));
+            .find(|k| app_exists(k));
         if let Some(child) = child {
             return Err(Rejection::PathTaken(id.clone(), child.clone()));
         }
@@ -130,10 +130,10 @@ fn next_version(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Time
 impl Draft {
     /// The apps that change.
     pub fn changed(&self, state: &State) -> BTreeSet<AppId> {
-        let stays = |id: &AppId, app: Option<&Arc<App>>| {
+        let is_unchanged = |id: &AppId, app: Option<&Arc<App>>| {
             !self.restarts.contains(id) && state.apps.get(id).map(|r| &r.app) == app
         };
-        let changed = self.apps.iter().filter(|(id, app)| !stays(id, app.as_ref()));
+        let changed = self.apps.iter().filter(|(id, app)| !is_unchanged(id, app.as_ref()));
         changed.map(|(id, _)| id.clone()).collect()
     }
 
@@ -158,11 +158,11 @@ impl Draft {
             if !app.has_config_of(old) {
                 let restores = restores || state.level >= level::HISTORY;
                 let again = if restores { restored_config(state, app) } else { None };
-                let beside = |label: &str| {
+                let is_ignored_label = |label: &str| {
                     (state.level >= level::JOBS && is_autoscale_label(label))
                         || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
                 };
-                let resized = !restart && app.only_resizes(old, beside);
+                let resized = !restart && app.only_resizes(old, is_ignored_label);
                 let tasks = if resized { old.tasks_since() } else { version };
                 let (config, scaling, tasks) = match again {
                     Some((config, tasks)) => (config, scaling, tasks),
@@ -197,19 +197,19 @@ fn stamp(app: &mut App, [version, scaling, config, tasks]: [Time; 4]) {
 /// version since which its tasks differ only in size.
 fn restored_config(state: &State, app: &App) -> Option<(Time, Time)> {
     let record = state.apps.get(&app.id)?;
-    let named = record.at_version(app.version).filter(|earlier| earlier.has_config_of(app));
+    let by_version = record.at_version(app.version).filter(|earlier| earlier.has_config_of(app));
     // Resubmitting an earlier definition also counts as a rollback while some of its tasks still
     // run.
     let sent = || {
         let running = state.instances_of(&app.id).filter(|i| i.goal == Goal::Running);
         let run = running.filter_map(|i| record.at_version(i.assigned_version()));
         let run: BTreeSet<Time> = run.map(|version| version.last_config_change).collect();
-        let known = record.versions.iter().map(Arc::as_ref).rev();
-        let known = known.filter(|_| state.level >= level::HISTORY);
-        let mut known = known.filter(|earlier| run.contains(&earlier.last_config_change));
-        known.find(|earlier| earlier.has_config_of(app))
+        let versions = record.versions.iter().map(Arc::as_ref).rev();
+        let versions = versions.filter(|_| state.level >= level::HISTORY);
+        let mut versions = versions.filter(|earlier| run.contains(&earlier.last_config_change));
+        versions.find(|earlier| earlier.has_config_of(app))
     };
-    let earlier = named.or_else(sent)?;
+    let earlier = by_version.or_else(sent)?;
     Some((earlier.last_config_change, earlier.tasks_since()))
 }
 

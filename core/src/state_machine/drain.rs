@@ -54,8 +54,8 @@ pub(super) fn rebalance(state: &mut State, task_id: &TaskId) -> Vec<Event> {
     state.rebalanced_at = state.now;
     let now = state.now;
     let instance = task_id.instance().and_then(|id| state.instances.get_mut(&id));
-    let wanted = instance.filter(|instance| instance.goal == Goal::Running);
-    let task = wanted.and_then(|instance| instance.task.as_mut());
+    let desired = instance.filter(|instance| instance.goal == Goal::Running);
+    let task = desired.and_then(|instance| instance.task.as_mut());
     if let Some(task) = task.filter(|task| task.id == *task_id && task.misplaced.is_none()) {
         task.rebalanced = Some(now);
         task.misplaced = Some(REBALANCE_REASON.into());

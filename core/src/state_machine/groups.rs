@@ -88,8 +88,8 @@ fn remove_draft(state: &State, groups: &mut Groups, id: &GroupId, apps: &mut App
     for (_, drafted) in groups.iter_mut().filter(|(group, _)| below(group)) {
         *drafted = None;
     }
-    let gone = if id.is_root() { Some(GroupRecord::default()) } else { None };
-    groups.insert(id.clone(), gone);
+    let replacement = if id.is_root() { Some(GroupRecord::default()) } else { None };
+    groups.insert(id.clone(), replacement);
 }
 
 /// Rejects a group that has the path of an app. An app may take the path of an empty group, so that
@@ -100,10 +100,10 @@ pub(super) fn check_paths(
     groups: &mut Groups,
 ) -> Result<(), Rejection> {
     for (id, _) in groups.iter().filter(|(_, record)| record.is_some()) {
-        let own = AppId::new(id.as_str());
+        let app_id = AppId::new(id.as_str());
         let around = GroupId::ancestors(id.as_str()).map(AppId::new);
-        if let Some(app) = around.chain([own.clone()]).find(|a| current(state, apps, a).is_some()) {
-            return Err(Rejection::PathTaken(app, own));
+        if let Some(app) = around.chain([app_id.clone()]).find(|a| current(state, apps, a).is_some()) {
+            return Err(Rejection::PathTaken(app, app_id));
         }
     }
     let new = apps.iter().filter(|(id, app)| app.is_some() && !state.apps.contains_key(*id));
@@ -135,17 +135,17 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
             || (new.is_some() && !state.groups.contains_key(id))
     });
     let changed = draft.changed(state);
-    let gone = |id: &AppId| draft.apps.get(id).is_some_and(Option::is_none);
+    let is_removed = |id: &AppId| draft.apps.get(id).is_some_and(Option::is_none);
     let paths = |alive: bool| {
-        let apps = changed.iter().filter(move |id| gone(id) != alive).map(|id| id.0.clone());
+        let apps = changed.iter().filter(move |id| is_removed(id) != alive).map(|id| id.0.clone());
         let groups = draft.groups.iter().filter(move |(_, g)| g.is_some() == alive);
         apps.chain(groups.map(|(id, _)| id.0.clone())).collect::<Vec<String>>()
     };
     let (dead, alive) = (paths(false), paths(true));
     let version = draft.version;
     for (path, revives) in dead.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true))) {
-        let own = draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
-        for around in GroupId::ancestors(path).chain(own) {
+        let own_group = draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
+        for around in GroupId::ancestors(path).chain(own_group) {
             if current(state, &draft.apps, &AppId::new(around)).is_some() {
                 continue;
             }
@@ -186,13 +186,13 @@ pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSe
         groups: draft.groups.keys().map(|id| (id.clone(), state.group(id))).collect(),
     };
     state.group_history.push_back(record);
-    let kept = |change: &GroupChangeRecord| change.apps.values().flatten().count();
-    let mut definitions: usize = state.group_history.iter().map(kept).sum();
+    let definition_count = |change: &GroupChangeRecord| change.apps.values().flatten().count();
+    let mut definitions: usize = state.group_history.iter().map(definition_count).sum();
     let mut surplus = state.group_history.len().saturating_sub(GROUP_VERSIONS_MAX as usize);
     let last = state.group_history.len() - 1;
     let mut dropped = 0;
     while dropped < last && (surplus > 0 || definitions > GROUP_HISTORY_APPS_MAX as usize) {
-        definitions -= kept(&state.group_history[dropped]);
+        definitions -= definition_count(&state.group_history[dropped]);
         surplus = surplus.saturating_sub(1);
         dropped += 1;
     }

@@ -23,8 +23,8 @@ pub(super) fn add(
     ids: &[InstanceId],
 ) -> Result<Vec<Event>, Rejection> {
     let record = state.apps.get(app_id).ok_or_else(|| Rejection::AppUnknown(app_id.clone()))?;
-    let (version, wanted) = current(state, record);
-    add_of(state, app_id, version, wanted, ids)
+    let (version, desired) = current(state, record);
+    add_of(state, app_id, version, desired, ids)
 }
 
 /// Adds waiting instances of the stable version during a rollout, at most as many as it lacks. Adds
@@ -38,28 +38,28 @@ pub(super) fn add_stable(
         return Err(Rejection::AppUnknown(app_id.clone()));
     }
     let Some(rollout) = state.staged_rollout(app_id) else { return Ok(Vec::new()) };
-    let (version, wanted) = (rollout.stable, rollout.stable_instances);
-    add_of(state, app_id, version, wanted, ids)
+    let (version, desired) = (rollout.stable, rollout.stable_instances);
+    add_of(state, app_id, version, desired, ids)
 }
 
-/// Adds instances of a version until `wanted` instances have its configuration.
+/// Adds instances of a version until `desired` instances have its configuration.
 fn add_of(
     state: &mut State,
     app_id: &AppId,
     version: Time,
-    wanted: u32,
+    desired: u32,
     ids: &[InstanceId],
 ) -> Result<Vec<Event>, Rejection> {
     let mut seen = BTreeSet::new();
-    if let Some(taken) = ids.iter().find(|id| state.instances.contains_key(id) || !seen.insert(*id))
+    if let Some(duplicate) = ids.iter().find(|id| state.instances.contains_key(id) || !seen.insert(*id))
     {
-        return Err(Rejection::InstanceExists(taken.clone()));
+        return Err(Rejection::InstanceExists(duplicate.clone()));
     }
     let prefix = InstanceId::prefix(app_id);
     if let Some(id) = ids.iter().find(|id| !id.0.starts_with(&prefix)) {
         return Err(Rejection::InstanceMisnamed(id.clone(), app_id.clone()));
     }
-    let (woken, fresh) = addable(state, &state.apps[app_id], version, wanted, ids.len());
+    let (woken, fresh) = addable(state, &state.apps[app_id], version, desired, ids.len());
     let mut events = Vec::new();
     for id in woken.iter().chain(ids.iter().take(fresh)) {
         let now = state.now;
@@ -170,9 +170,9 @@ pub(super) fn release_volume(
 
 /// Records that these volumes have been deleted, which frees their reserved disk space.
 pub(super) fn forget_volumes(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
-    let Some(given_up) = state.given_up.get_mut(agent_id) else { return };
-    given_up.retain(|id, _| !ids.contains(id));
-    if given_up.is_empty() {
+    let Some(released) = state.given_up.get_mut(agent_id) else { return };
+    released.retain(|id, _| !ids.contains(id));
+    if released.is_empty() {
         state.given_up.remove(agent_id);
     }
 }

@@ -40,11 +40,11 @@ pub(super) fn put(
         }
     }
     let mut job = job.clone();
-    let known = state.jobs.get(&job.name);
-    let version = known.map_or(Time(0), |known| known.job.app.version.plus_ms(1)).max(state.now);
+    let existing = state.jobs.get(&job.name);
+    let version = existing.map_or(Time(0), |existing| existing.job.app.version.plus_ms(1)).max(state.now);
     Arc::make_mut(&mut job.app).version = version;
     let name = job.name.clone();
-    let before = known.map(|known| known.job.clone()).filter(|_| state.level >= level::JOB_QUEUE);
+    let before = existing.map(|existing| existing.job.clone()).filter(|_| state.level >= level::JOB_QUEUE);
     let has_run = state.has_run(&name);
     match state.jobs.get_mut(&name).map(Arc::make_mut) {
         Some(record) => {
@@ -84,13 +84,13 @@ pub(super) fn put(
 
 /// Returns whether one of `parents` is `name` or depends on it.
 fn depends_on(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool {
-    let mut seen = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut open: Vec<&JobName> = parents.iter().collect();
     while let Some(next) = open.pop() {
         if next == name {
             return true;
         }
-        if !seen.insert(next) {
+        if !visited.insert(next) {
             continue;
         }
         if let Some(Trigger::Parents(more)) = state.jobs.get(next).map(|r| &r.job.trigger) {
@@ -116,10 +116,10 @@ fn prune_one_off_jobs(state: &mut State) {
 /// Removes a job. Its dependents inherit its parents, or its schedule if they have no parent left.
 /// If it was disabled, they are disabled too.
 pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Rejection> {
-    let Some(gone) = state.jobs.remove(name) else {
+    let Some(removed) = state.jobs.remove(name) else {
         return Err(Rejection::JobUnknown(name.clone()));
     };
-    let disables = gone.job.disabled && state.level >= level::JOB_QUEUE;
+    let disables = removed.job.disabled && state.level >= level::JOB_QUEUE;
     for record in state.jobs.values_mut() {
         let Trigger::Parents(parents) = &record.job.trigger else { continue };
         if !parents.contains(name) {
@@ -130,15 +130,15 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
         let record = Arc::make_mut(record);
         record.succeeded_parents.remove(name);
         record.job.disabled |= disables;
-        match &gone.job.trigger {
-            Trigger::Parents(own) => {
-                parents.extend(own.iter().cloned());
+        match &removed.job.trigger {
+            Trigger::Parents(inherited) => {
+                parents.extend(inherited.iter().cloned());
                 record.job.trigger = Trigger::Parents(parents);
             }
             _ if !parents.is_empty() => record.job.trigger = Trigger::Parents(parents),
             trigger => {
                 record.job.trigger = trigger.clone();
-                (record.next, record.left) = (gone.next, gone.left);
+                (record.next, record.left) = (removed.next, removed.left);
             }
         }
     }
@@ -188,7 +188,7 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
 /// Returns whether a due time already had a run. A due time can recur if a clock steps far back or
 /// the schedule is changed at that moment.
 fn had_run(state: &State, name: &JobName, due: Time) -> bool {
-    let present = state.runs_of(name).into_iter().filter_map(|one| one.owner.run());
+    let present = state.runs_of(name).into_iter().filter_map(|instance| instance.owner.run());
     let past = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
     let mut all =
         present.map(|run| (run.cause, run.due)).chain(past.map(|run| (run.cause, run.due)));

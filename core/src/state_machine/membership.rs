@@ -11,16 +11,16 @@ use crate::model::{
 pub(super) fn bootstrap(
     state: &mut State,
     cluster: &Cluster,
-    founder: &Node,
+    bootstrap_node: &Node,
 ) -> Result<Vec<Event>, Rejection> {
     if state.cluster.is_some() {
         return Err(Rejection::AlreadyFounded);
     }
     state.cluster = Some(cluster.clone());
-    state.nodes.insert(founder.id.clone(), founder.clone());
+    state.nodes.insert(bootstrap_node.id.clone(), bootstrap_node.clone());
     Ok(vec![
         Event::ClusterFounded { cluster_id: cluster.id.clone() },
-        Event::NodeAdmitted { node_id: founder.id.clone() },
+        Event::NodeAdmitted { node_id: bootstrap_node.id.clone() },
     ])
 }
 
@@ -30,10 +30,10 @@ pub(super) fn admit(state: &mut State, node: &Node) -> Result<Vec<Event>, Reject
     state.removed.remove(&node.id);
     match state.nodes.get_mut(&node.id) {
         // The key cannot differ (the id is its hash), and the time of the first admission is kept.
-        Some(known) if known.name == node.name && known.role == node.role => return Ok(Vec::new()),
-        Some(known) => {
-            known.name = node.name.clone();
-            known.role = node.role;
+        Some(existing) if existing.name == node.name && existing.role == node.role => return Ok(Vec::new()),
+        Some(existing) => {
+            existing.name = node.name.clone();
+            existing.role = node.role;
         }
         None => {
             state.nodes.insert(node.id.clone(), node.clone());
@@ -61,14 +61,14 @@ pub(super) fn rotate_token(
 pub(super) fn store_ca(
     state: &mut State,
     key_id: &str,
-    authority: &Sealed,
+    ca: &Sealed,
     join_token: &Sealed,
 ) -> Result<Vec<Event>, Rejection> {
-    if state.data_key.as_ref().is_none_or(|known| known.id != key_id) {
+    if state.data_key.as_ref().is_none_or(|current_key| current_key.id != key_id) {
         return Err(Rejection::OtherDataKey);
     }
     let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
-    cluster.authority = Some(authority.clone());
+    cluster.authority = Some(ca.clone());
     cluster.join_token = Some(join_token.clone());
     Ok(Vec::new())
 }
@@ -77,12 +77,12 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if !state.nodes.contains_key(&NodeId(agent.id.0.clone())) {
         return Err(Rejection::NotAdmitted(agent.id.clone()));
     }
-    let was_here = state.agents.get(&agent.id).is_none_or(|known| known.reachable);
-    let mut known = Agent { reachable: was_here, ..agent.clone() };
+    let was_here = state.agents.get(&agent.id).is_none_or(|record| record.reachable);
+    let mut record = Agent { reachable: was_here, ..agent.clone() };
     if state.level < level::REACH {
-        known.reach = AdvertisedAddress::default();
+        record.reach = AdvertisedAddress::default();
     }
-    let earlier = state.agents.insert(agent.id.clone(), known);
+    let earlier = state.agents.insert(agent.id.clone(), record);
     if state.level >= level::SUBNETS {
         state.allocate_subnet(&agent.id);
     }
@@ -102,8 +102,8 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
 
 /// Returns whether constraints may evaluate differently for the agent than before.
 fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
-    let seen = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
-    seen(earlier) != seen(now)
+    let constraint_fields = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
+    constraint_fields(earlier) != constraint_fields(now)
 }
 
 /// Updates an agent's tasks with its current name and address.

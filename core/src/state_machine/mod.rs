@@ -70,7 +70,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
 
 fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
     match command {
-        Command::Found { cluster, founder } => membership::bootstrap(state, cluster, founder),
+        Command::Found { cluster, founder: bootstrap_node } => membership::bootstrap(state, cluster, bootstrap_node),
         Command::AdmitNode { node } => membership::admit(state, node),
         Command::RotateToken { join_secret_sha256, sealed } => {
             membership::rotate_token(state, join_secret_sha256, sealed.as_ref())
@@ -92,8 +92,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces } => {
             let (force, replaces) = (*force, replaces.as_ref());
             let unlocks = Unlocks { replaces, unchanged: false };
-            let undoes = None;
-            let request = ChangeRequest { deployment_id, groups, apps, force, unlocks, undoes };
+            let rollback_of = None;
+            let request = ChangeRequest { deployment_id, groups, apps, force, unlocks, undoes: rollback_of };
             groups::change(state, group, &request)
         }
         Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
@@ -109,8 +109,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::KeepDataKey { id, node_id, copy } => {
             secrets::store_data_key(state, id, node_id, copy)
         }
-        Command::KeepAuthority { key_id, authority, join_token } => {
-            membership::store_ca(state, key_id, authority, join_token)
+        Command::KeepAuthority { key_id, authority: ca, join_token } => {
+            membership::store_ca(state, key_id, ca, join_token)
         }
         Command::PutSecret { name, key_id, value } => secrets::put(state, name, key_id, value),
         Command::RemoveSecret { name } => secrets::remove(state, name),

@@ -47,7 +47,7 @@ pub(super) fn remove_node(
     let ids: Vec<InstanceId> =
         state.instances.values().filter(theirs).map(|i| i.id.clone()).collect();
     for id in ids {
-        match state.instances.get(&id).is_none_or(|one| one.owner.is_app()) {
+        match state.instances.get(&id).is_none_or(|instance| instance.owner.is_app()) {
             true => instances::remove(state, &id, &mut events),
             false => events.extend(runs::lost(state, &id)),
         }
@@ -75,7 +75,7 @@ fn prune_removed_nodes(state: &mut State) {
 
 /// Replaces the CA, the data key and the join secret.
 pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Event>, Rejection> {
-    if state.data_key.as_ref().is_none_or(|known| known.id != keys.replaces) {
+    if state.data_key.as_ref().is_none_or(|current_key| current_key.id != keys.replaces) {
         return Err(Rejection::OtherDataKey);
     }
     let same = state.secrets.len() == keys.secrets.len()

@@ -32,13 +32,13 @@ pub(super) fn begin(
 
 /// Records an agent's resize report. A report for a different version belongs to an earlier resize
 /// and is ignored.
-pub(super) fn settle(instance: &mut Instance, said: &SizeReport) {
+pub(super) fn settle(instance: &mut Instance, report: &SizeReport) {
     let Some(task) = instance.task.as_mut() else { return };
     let Some(resize) = task.resize.as_mut() else { return };
-    if resize.version != said.version || resize.refused.is_some() {
+    if resize.version != report.version || resize.refused.is_some() {
         return;
     }
-    match &said.refused {
+    match &report.refused {
         None => {
             instance.version = resize.version;
             task.resources = resize.resources;

@@ -26,8 +26,8 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
 
 /// Marks the volumes for deletion by their agent. This is the only way in which data is deleted.
 pub(super) fn release(state: &mut State, reservation: Reservation) {
-    let given_up = state.given_up.entry(reservation.agent_id).or_default();
-    given_up.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
+    let released = state.given_up.entry(reservation.agent_id).or_default();
+    released.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
 }
 
 /// Releases the retained data of an instance.
@@ -42,13 +42,13 @@ pub(super) fn forget(state: &mut State, id: &InstanceId) {
 fn evict_oldest(state: &mut State, agent_id: &AgentId) {
     let share =
         state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / RETAINED_DISK_DIVISOR);
-    let here = state.kept.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
-    let mut here: Vec<_> = here
+    let on_agent = state.kept.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
+    let mut on_agent: Vec<_> = on_agent
         .map(|(id, data)| (Reverse(data.since), id.clone(), data.reservation.resources()))
         .collect();
-    here.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+    on_agent.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     let mut sum = 0u64;
-    for (at, (_, id, resources)) in here.into_iter().enumerate() {
+    for (at, (_, id, resources)) in on_agent.into_iter().enumerate() {
         sum = sum.saturating_add(resources.disk_bytes);
         if at > 0 && share.is_some_and(|share| sum > share) {
             forget(state, &id);
@@ -73,9 +73,9 @@ pub(super) fn inherit(state: &mut State, app: &App) {
         return;
     }
     let agents = &state.agents;
-    let here = |r: &Reservation| agents.get(&r.agent_id).is_some_and(|agent| agent.reachable);
+    let is_reachable = |r: &Reservation| agents.get(&r.agent_id).is_some_and(|agent| agent.reachable);
     for instance in state.instances.values_mut().filter(|i| i.app_id == app.id && !i.wiped) {
-        if instance.reservation.as_ref().is_some_and(|r| r.fits(app) && here(r)) {
+        if instance.reservation.as_ref().is_some_and(|r| r.fits(app) && is_reachable(r)) {
             instance.goal = Goal::Stopped;
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn roll_back(
         _ => {}
     }
     let (apps, groups) = undo(state, deployment);
-    let undoes = RollbackOf { id: id.clone(), reason: reason.clone() };
+    let rollback_of = RollbackOf { id: id.clone(), reason: reason.clone() };
     let unlocks = Unlocks { replaces: Some(id), unchanged: false };
     let regroups = !groups.is_empty();
     let before: Vec<(AppId, Time)> = apps
@@ -48,7 +48,7 @@ pub(super) fn roll_back(
         apps: &apps,
         force: true,
         unlocks,
-        undoes: Some(undoes),
+        undoes: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
     if state.level >= level::HISTORY {
@@ -80,20 +80,20 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
     };
     let mut apps: Vec<AppChange> = deployment.affected().into_iter().filter_map(restore).collect();
     let new = |app: &AppId| !deployment.original.apps.contains_key(app) && deployment.touches(app);
-    let mut gone: Vec<GroupId> = Vec::new();
+    let mut removed: Vec<GroupId> = Vec::new();
     for id in deployment.target.groups.keys() {
         // A group that the deployment created is removed, unless other apps use it now.
         let came = !deployment.original.groups.contains_key(id) && state.groups.contains_key(id);
-        let apart = !gone.iter().any(|above| id.0.starts_with(&above.prefix()));
+        let apart = !removed.iter().any(|above| id.0.starts_with(&above.prefix()));
         let prefix = id.prefix();
         let inner = state.groups.keys().filter(|group| group.0.starts_with(&prefix));
         let mut inner = inner.map(|group| deployment.target.groups.contains_key(group));
-        if came && apart && inner.all(|own| own) && state.apps_below(id).all(|(app, _)| new(app)) {
-            gone.push(id.clone());
+        if came && apart && inner.all(|in_target| in_target) && state.apps_below(id).all(|(app, _)| new(app)) {
+            removed.push(id.clone());
         }
     }
     apps.retain(|change| match change {
-        AppChange::Remove(app) => !gone.iter().any(|group| app.0.starts_with(&group.prefix())),
+        AppChange::Remove(app) => !removed.iter().any(|group| app.0.starts_with(&group.prefix())),
         _ => true,
     });
     let put = |(id, record): (&GroupId, &GroupRecord)| GroupChange::Put {
@@ -101,7 +101,7 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         dependencies: record.dependencies.clone(),
     };
     let restored = deployment.original.groups.iter().map(put);
-    let groups = gone.iter().cloned().map(GroupChange::Remove).chain(restored).collect();
+    let groups = removed.iter().cloned().map(GroupChange::Remove).chain(restored).collect();
     (apps, groups)
 }
 

@@ -42,16 +42,16 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         }
         None => (stable_version(state, old), old.instances),
     };
-    let (asked, _) = rollout_options(new);
+    let (options, _) = rollout_options(new);
     // With no stable instances to keep running, a staged rollout is unnecessary.
-    let kind = if stable_instances == 0 { RolloutKind::Rolling } else { asked.kind(new.instances) };
-    let wanted = kind != RolloutKind::Rolling || asked.rollback_after_ms.is_some();
-    wanted.then(|| Rollout {
+    let kind = if stable_instances == 0 { RolloutKind::Rolling } else { options.kind(new.instances) };
+    let needs_rollout = kind != RolloutKind::Rolling || options.rollback_after_ms.is_some();
+    needs_rollout.then(|| Rollout {
         kind,
         phase: RolloutPhase::Pending,
         stable,
         stable_instances,
-        rollback_after_ms: asked.rollback_after_ms,
+        rollback_after_ms: options.rollback_after_ms,
         deadline: None,
         stable_delay: <_>::default(),
     })

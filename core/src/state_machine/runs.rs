@@ -101,8 +101,8 @@ pub(super) fn add(
 /// The runs of a job that have never had a task.
 pub(super) fn queued(state: &State, name: &JobName) -> Vec<InstanceId> {
     let queued =
-        state.runs_of(name).into_iter().filter(|one| one.task.is_none() && one.incarnation == 1);
-    queued.map(|one| one.id.clone()).collect()
+        state.runs_of(name).into_iter().filter(|instance| instance.task.is_none() && instance.incarnation == 1);
+    queued.map(|instance| instance.id.clone()).collect()
 }
 
 /// Returns the queued run into which another start of a non-concurrent job is merged.
@@ -164,7 +164,7 @@ pub(super) fn task_ended(
     run.started = run.started.or(task.started_at);
     // Local retries by a disconnected agent count too.
     instance.incarnation = instance.incarnation.saturating_add(task.restarts);
-    let wanted = instance.goal == Goal::Running;
+    let should_run = instance.goal == Goal::Running;
     let finished = task.state == TaskState::Finished;
     let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
     // The task may have run without its exit being observed, for example during a power failure.
@@ -175,7 +175,7 @@ pub(super) fn task_ended(
         reason: status.reason,
         message: exit_message(task, status),
     };
-    let end = match run.reported.take() {
+    let result = match run.reported.take() {
         Some(code) if reports => RunResult::reported(code),
         None if reports => RunResult {
             outcome: Outcome::Unreported,
@@ -185,18 +185,18 @@ pub(super) fn task_ended(
         },
         _ if finished => with(Outcome::Succeeded),
         _ if run.overdue => RunResult { exit_code: status.exit_code, ..RunResult::overdue() },
-        _ if !wanted => with(Outcome::Killed),
+        _ if !should_run => with(Outcome::Killed),
         _ if may_have_run && status.exit_code.is_none() => with(Outcome::Unknown),
         _ => with(Outcome::Failed),
     };
-    let again = wanted && instance.incarnation <= run.retries.saturating_add(1);
-    match end {
+    let again = should_run && instance.incarnation <= run.retries.saturating_add(1);
+    match result {
         RunResult { outcome: Outcome::Failed | Outcome::Unknown, message, .. } if again => {
             run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
             run.failed = Some(failed_attempt(task, message));
             Vec::new()
         }
-        end => finish(state, id, Some(task), end),
+        result => finish(state, id, Some(task), result),
     }
 }
 
@@ -242,10 +242,10 @@ fn failed_attempt(task: &Task, message: String) -> FailedAttempt {
 }
 
 fn exit_message(task: &Task, status: &TaskStatus) -> String {
-    let said = status.last_words.trim().lines().last().unwrap_or_default();
-    match said.is_empty() {
+    let last_line = status.last_words.trim().lines().last().unwrap_or_default();
+    match last_line.is_empty() {
         true => task.message.clone(),
-        false => format!("{}: {said}", task.message),
+        false => format!("{}: {last_line}", task.message),
     }
 }
 
@@ -285,8 +285,8 @@ pub(super) fn stop(state: &mut State, ids: &[InstanceId], overdue: bool) -> Vec<
         instance.goal = Goal::Decommissioned;
         Arc::make_mut(run).overdue = overdue;
         if instance.task.is_none() {
-            let ended = if overdue { RunResult::overdue() } else { RunResult::stopped("") };
-            events.extend(finish(state, id, None, ended));
+            let result = if overdue { RunResult::overdue() } else { RunResult::stopped("") };
+            events.extend(finish(state, id, None, result));
         }
     }
     events
@@ -316,7 +316,7 @@ fn finish(
         reason: reason.filter(|_| state.level >= level::EXIT_REASONS),
         last: task
             .map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone()))
-            .or_else(|| run.failed.clone().map(|one| (one.task_id, one.agent_id, one.host))),
+            .or_else(|| run.failed.clone().map(|attempt| (attempt.task_id, attempt.agent_id, attempt.host))),
     };
     let name = run.job.clone();
     instances::remove(state, id, &mut events);

@@ -18,7 +18,7 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
     let needed = match policy(app).0 {
         // Start an instance so that a broken version fails now instead of at the next request.
-        policy if record.sleeps && app.instances == 0 => policy.map_or(1, |own| own.min.max(1)),
+        policy if record.sleeps && app.instances == 0 => policy.map_or(1, |autoscale| autoscale.min.max(1)),
         Some(policy) if goes_back => record.app.instances.min(policy.max),
         _ => return,
     };
@@ -52,9 +52,9 @@ pub(super) fn scale(
     let force = was_autoscaled(record);
     let mut events = apps::change(state, deployment_id, &[AppChange::Update(app)], force)?;
     if let Some(record) = state.apps.get_mut(app_id) {
-        let deed = AuditEntry::Scaled { before, instances, reason: reason.to_string() };
+        let entry = AuditEntry::Scaled { before, instances, reason: reason.to_string() };
         let (at, from) = (record.app.version, String::new());
-        audit::add(&mut record.notes, AuditRecord { at, user: None, from, deed });
+        audit::add(&mut record.notes, AuditRecord { at, user: None, from, deed: entry });
         record.sleeps = instances == 0;
     }
     let (app_id, reason) = (app_id.clone(), reason.to_string());

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 /// Returns the current root group without the apps that the draft does not change and that have no
 /// dependencies in either direction.
 pub(super) fn of(state: &State, draft: &Draft) -> Group {
-    let known = state.apps.values().map(|record| &record.app);
-    let apps = known.chain(draft.apps.values().flatten());
+    let existing = state.apps.values().map(|record| &record.app);
+    let apps = existing.chain(draft.apps.values().flatten());
     let drafted = draft.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
     // Apps and groups that something depends on, and groups that depend on something.
     let mut links: BTreeSet<&str> =

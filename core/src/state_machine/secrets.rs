@@ -20,7 +20,7 @@ pub(super) fn store_data_key(
     let none = || DataKey { id: id.to_string(), copies: Default::default() };
     // Two leaders may each have generated a data key, but everything must be encrypted with the
     // same one.
-    if state.data_key.as_ref().is_some_and(|known| known.id != id) {
+    if state.data_key.as_ref().is_some_and(|current_key| current_key.id != id) {
         return Err(Rejection::OtherDataKey);
     }
     let key = state.data_key.get_or_insert_with(none);
@@ -34,10 +34,10 @@ pub(super) fn put(
     key_id: &str,
     value: &Sealed,
 ) -> Result<Vec<Event>, Rejection> {
-    if state.data_key.as_ref().is_none_or(|known| known.id != key_id) {
+    if state.data_key.as_ref().is_none_or(|existing| existing.id != key_id) {
         return Err(Rejection::OtherDataKey);
     }
-    let others = state.secrets.iter().filter(|(known, _)| *known != name);
+    let others = state.secrets.iter().filter(|(existing, _)| *existing != name);
     let (count, bytes) = others
         .fold((1, value.0.len() as u64), |(n, b), (_, s)| (n + 1, b + s.value.0.len() as u64));
     if count > SECRETS_MAX {

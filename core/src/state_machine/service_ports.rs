@@ -27,13 +27,13 @@ pub(super) fn assign(
         let earlier = state.apps.get(id).map(|r| r.app.service_ports()).unwrap_or_default();
         keep_earlier(Arc::make_mut(app), &earlier);
     }
-    let own = changed.values().flatten().flat_map(|app| app.service_ports());
-    if !own.clone().any(|port| port == 0) {
+    let requested = changed.values().flatten().flat_map(|app| app.service_ports());
+    if !requested.clone().any(|port| port == 0) {
         return Ok(());
     }
     let others = state.apps.iter().filter(|(id, _)| !changed.contains_key(*id));
     let others = others.flat_map(|(_, record)| record.app.service_ports());
-    let used: BTreeSet<u16> = own.chain(others).collect();
+    let used: BTreeSet<u16> = requested.chain(others).collect();
     let mut free = (SERVICE_PORT_BEGIN..=SERVICE_PORT_END).filter(|port| !used.contains(port));
     for app in changed.values_mut().flatten().filter(|app| app.service_ports().contains(&0)) {
         for port in service_port_fields(Arc::make_mut(app)).into_iter().filter(|p| **p == 0) {
@@ -47,9 +47,9 @@ pub(super) fn assign(
 }
 
 fn keep_earlier(app: &mut App, earlier: &[u16]) {
-    let mut own: BTreeSet<u16> = app.service_ports().into_iter().collect();
+    let mut used: BTreeSet<u16> = app.service_ports().into_iter().collect();
     for (port, earlier) in service_port_fields(app).into_iter().zip(earlier) {
-        if *port == 0 && own.insert(*earlier) {
+        if *port == 0 && used.insert(*earlier) {
             *port = *earlier;
         }
     }

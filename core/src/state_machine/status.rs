@@ -35,7 +35,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let Some(task) = instance.task.as_ref() else { continue };
         let (task_id, state_now, healthy) = (task.id.clone(), task.state, task.healthy);
         let changed = Box::new(instance.clone());
-        let ended = if state_now.is_terminal() { instance.task.take() } else { None };
+        let exited = if state_now.is_terminal() { instance.task.take() } else { None };
         let failed_checks = newly_failing_checks(state, &changed, &was_bad);
         let id = changed.id.clone();
         events.push(Event::TaskStatusChanged {
@@ -49,7 +49,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
             failed_checks,
             changed_containers,
         });
-        if let Some(task) = ended {
+        if let Some(task) = exited {
             handle_exit(state, &id, &task, status, &mut events);
         }
     }
@@ -66,9 +66,9 @@ fn newly_failing_checks(state: &State, instance: &Instance, was_bad: &[bool]) ->
         return Vec::new();
     };
     let results = task.probes.health.iter().enumerate();
-    let turned =
+    let newly_failing =
         results.filter(|(at, result)| is_bad(result) && !was_bad.get(*at).is_some_and(|bad| *bad));
-    turned.filter_map(|(at, _)| app.health_checks.get(at).cloned()).collect()
+    newly_failing.filter_map(|(at, _)| app.health_checks.get(at).cloned()).collect()
 }
 
 /// Returns the event for the exit of a task whose instance has already been removed.
@@ -80,8 +80,8 @@ fn unknown_task_exit(state: &State, status: &TaskStatus) -> Option<Event> {
 
 fn find<'a>(state: &'a mut State, status: &TaskStatus) -> Option<&'a mut Instance> {
     let instance = state.instances.get_mut(&status.task_id.instance()?)?;
-    let known = instance.task.as_ref().is_some_and(|t| t.id == status.task_id);
-    known.then_some(instance)
+    let is_current = instance.task.as_ref().is_some_and(|t| t.id == status.task_id);
+    is_current.then_some(instance)
 }
 
 /// Applies a report to a task and returns the names of the containers whose state changed.
@@ -108,10 +108,10 @@ fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
             *container = TaskContainer::staging(&name, now);
         }
     }
-    for told in &status.containers {
-        let known = task.containers.iter_mut().find(|c| c.status.name == told.name);
-        if known.is_some_and(|known| known.apply_status(told, now)) {
-            changed.push(told.name.clone());
+    for reported in &status.containers {
+        let existing = task.containers.iter_mut().find(|c| c.status.name == reported.name);
+        if existing.is_some_and(|existing| existing.apply_status(reported, now)) {
+            changed.push(reported.name.clone());
         }
     }
     changed
@@ -149,15 +149,15 @@ fn handle_exit(
         return instances::retire(state, id, events);
     };
     if task.state.delays_launch() {
-        let (strategy, beside) = (app.backoff, kept_up && !record.is_current(version));
-        delay_launch(state, &app_id, &strategy, beside);
+        let (strategy, is_stable_version) = (app.backoff, kept_up && !record.is_current(version));
+        delay_launch(state, &app_id, &strategy, is_stable_version);
     }
 }
 
-/// Delays the next launch. With `beside`, only launches of a rollout's stable version are delayed.
-fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, beside: bool) {
+/// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version are delayed.
+fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, is_stable_version: bool) {
     let now = state.now;
-    let delay = match beside {
+    let delay = match is_stable_version {
         true => state.rollout_mut(app_id).map(|rollout| &mut rollout.stable_delay),
         false => state.apps.get_mut(app_id).map(|record| &mut record.delay),
     };
@@ -176,12 +176,12 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         && (task.state, task.healthy, instance.goal)
             == (TaskState::Killed, Some(false), Goal::Running);
     let failed = matches!(task.state, TaskState::Failed | TaskState::Error | TaskState::Lost);
-    let ended = failed || unhealthy || task.state == TaskState::Finished;
-    if !ended || !(failed || history) {
+    let exited = failed || unhealthy || task.state == TaskState::Finished;
+    if !exited || !(failed || history) {
         return;
     }
     let message = if unhealthy { unhealthy_text(task) } else { task.message.clone() };
-    let end = TaskExit {
+    let exit = TaskExit {
         task_id: task.id.clone(),
         agent_id: task.agent_id.clone(),
         host: task.host.clone(),
@@ -195,14 +195,14 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         reason: if unhealthy { Some(ExitReason::HealthCheckFailed) } else { status.reason }
             .filter(|_| state.level >= level::EXIT_REASONS),
     };
-    let wanted = instance.goal == Goal::Running;
+    let should_run = instance.goal == Goal::Running;
     let record = match state.apps.get_mut(&instance.app_id) {
         Some(record) => Some(record),
         None => state.leaving.get_mut(&instance.app_id),
     };
     let Some(record) = record else { return };
-    if history && wanted {
-        record.record_exit(end);
+    if history && should_run {
+        record.record_exit(exit);
     }
     if !failed && !unhealthy {
         return;
@@ -220,9 +220,9 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
 
 /// Marathon's text for an unhealthy task, with the cause that the check found.
 fn unhealthy_text(task: &Task) -> String {
-    let sick = task.containers.iter().find(|c| c.status.healthy == Some(false));
+    let unhealthy = task.containers.iter().find(|c| c.status.healthy == Some(false));
     let cause = task.probes.health.iter().find_map(|h| h.last_failure_cause.clone());
-    let cause = cause.or_else(|| sick.map(|c| format!("container {}", c.status.name)));
+    let cause = cause.or_else(|| unhealthy.map(|c| format!("container {}", c.status.name)));
     let cause = cause.unwrap_or_else(|| task.message.clone());
     format!("Task was killed since health check failed. Reason: {cause}")
 }

@@ -45,8 +45,8 @@ pub(super) fn set_reachable(
 pub(super) fn deactivate(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     for id in ids {
         let Some(instance) = state.instances.get(id) else { continue };
-        let patience = state.toleration(instance);
-        if patience.and_then(|p| p.inactive).is_some_and(|at| at <= state.now) {
+        let toleration = state.toleration(instance);
+        if toleration.and_then(|p| p.inactive).is_some_and(|at| at <= state.now) {
             state.inactive.insert(id.clone());
         }
     }
@@ -60,8 +60,8 @@ pub(super) fn expunge(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     let mut events = Vec::new();
     for id in ids {
         let Some(instance) = state.instances.get(id) else { continue };
-        let patience = state.toleration(instance);
-        if patience.and_then(|p| p.expunge).is_some_and(|at| at <= state.now) {
+        let toleration = state.toleration(instance);
+        if toleration.and_then(|p| p.expunge).is_some_and(|at| at <= state.now) {
             match instance.owner.is_app() {
                 true => instances::remove(state, id, &mut events),
                 false => events.extend(runs::lost(state, id)),

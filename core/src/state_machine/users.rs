@@ -25,15 +25,15 @@ pub(super) fn change(
         UserChange::Put { .. } if full && !state.users.contains_key(name) => {
             return Err(Rejection::UsersFull { max: USERS_MAX });
         }
-        UserChange::Put { password, rights } => {
+        UserChange::Put { password, rights: permissions } => {
             let new = || User { created_at: now, ..User::default() };
             let user = state.users.entry(name.to_string()).or_insert_with(new);
             if let Some(password) = password {
                 user.password = Some(password.clone()).filter(|password| !password.is_empty());
                 user.tokens.retain(|name, token| !(has_logins && is_login(name, token)));
             }
-            if let Some(rights) = rights {
-                user.rights.clone_from(rights);
+            if let Some(permissions) = permissions {
+                user.rights.clone_from(permissions);
             }
             user
         }
@@ -79,15 +79,15 @@ mod tests {
             password: password.map(str::to_string),
             rights: Some([(GroupId::root(), Role::View)].into()),
         };
-        let add = |name: &str, end| UserChange::PutToken { name: name.into(), token: token(end) };
+        let add = |name: &str, expiry| UserChange::PutToken { name: name.into(), token: token(expiry) };
         assert_eq!(act("joe", add("ci", None)), Err(Rejection::UserUnknown("joe".into())));
         assert_eq!(act("joe", put(Some("hash"))), Ok(()));
         assert_eq!(act("joe", put(None)), Ok(()));
         assert_eq!(act("joe", add("old", Some(Time(10)))), Ok(()));
         assert_eq!(act("joe", add("ci", None)), Ok(()));
-        let gone = UserChange::RemoveToken { name: "old".into() };
+        let remove_token = UserChange::RemoveToken { name: "old".into() };
         let unknown = Rejection::TokenUnknown { user: "joe".into(), name: "old".into() };
-        assert_eq!(act("joe", gone), Err(unknown), "it has expired");
+        assert_eq!(act("joe", remove_token), Err(unknown), "it has expired");
         assert_eq!(act("ann", UserChange::Remove), Err(Rejection::UserUnknown("ann".into())));
         let joe = &state.users["joe"];
         assert_eq!((joe.password.as_deref(), joe.version), (Some("hash"), 4));

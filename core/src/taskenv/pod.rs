@@ -14,9 +14,9 @@ use crate::model::{
 use std::collections::BTreeMap;
 
 /// Everything an agent needs to run one instance of a pod.
-pub(super) fn spec(app: &App, pod: &Pod, kept: &[LocalVolume], task: &Task) -> TaskSpec {
+pub(super) fn spec(app: &App, pod: &Pod, reserved: &[LocalVolume], task: &Task) -> TaskSpec {
     let containers: Vec<PodTask> =
-        pod.containers.iter().filter_map(|c| container(app, pod, c, kept, task)).collect();
+        pod.containers.iter().filter_map(|c| container(app, pod, c, reserved, task)).collect();
     let grace = containers.iter().map(|c| c.spec.kill_grace_ms).max();
     TaskSpec {
         user: app.user.clone(),
@@ -72,7 +72,7 @@ fn container(
     app: &App,
     pod: &Pod,
     container: &PodContainer,
-    kept: &[LocalVolume],
+    reserved: &[LocalVolume],
     task: &Task,
 ) -> Option<PodTask> {
     // bramble generates all task ids, so container ids can always be derived from them.
@@ -94,7 +94,7 @@ fn container(
         cpu_limit_milli: limit(limits.cpus, container.resources.cpus_milli),
         mem_limit_bytes: limit(limits.mem, container.resources.mem_bytes),
         volumes: volumes(pod, container),
-        local_volumes: local_volumes(container, kept),
+        local_volumes: local_volumes(container, reserved),
         kill_grace_ms: container.kill_grace_ms.unwrap_or(KILL_GRACE_DEFAULT_MS),
         probe_early: crate::labels::policy(app).0.is_some(),
         health_checks: container.health_check.iter().filter_map(|c| probes.health(c)).collect(),
@@ -183,9 +183,9 @@ fn volumes(pod: &Pod, container: &PodContainer) -> Vec<Volume> {
 }
 
 /// The pod's persistent volumes, each at every path where the container mounts it.
-fn local_volumes(container: &PodContainer, kept: &[LocalVolume]) -> Vec<LocalVolume> {
+fn local_volumes(container: &PodContainer, reserved: &[LocalVolume]) -> Vec<LocalVolume> {
     let mounted = |mount: &VolumeMount| {
-        let volume = kept.iter().find(|volume| volume.container_path == mount.name)?;
+        let volume = reserved.iter().find(|volume| volume.container_path == mount.name)?;
         Some(LocalVolume { container_path: mount.mount_path.clone(), ..volume.clone() })
     };
     container.volume_mounts.iter().filter_map(mounted).collect()

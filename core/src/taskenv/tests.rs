@@ -94,8 +94,8 @@ fn the_environment_of_a_plain_task() {
 
 /// Returns the variables of `app` that the plain app does not have.
 fn extra_variables(app: &App, ports: &[u16]) -> Vec<String> {
-    let plain = env(&base(), &[]);
-    env(app, ports).into_iter().filter(|line| !plain.contains(line)).collect()
+    let baseline = env(&base(), &[]);
+    env(app, ports).into_iter().filter(|line| !baseline.contains(line)).collect()
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn unpublished_ports_appear_in_the_environment_and_checks() {
         mapping(0, None, Protocol::Tcp),
         mapping(80, Some(0), Protocol::Tcp),
     ]));
-    let told = extra_variables(&app, &[31_002]);
-    assert!(told.contains(&"PORTS=5000,31001,31002".to_string()), "{told:?}");
+    let variables = extra_variables(&app, &[31_002]);
+    assert!(variables.contains(&"PORTS=5000,31001,31002".to_string()), "{variables:?}");
     let spec = assignment(&app, &instance(&app, &[31_002])).expect("it has a task").spec;
     assert_eq!((spec.check_ports, spec.host_ports), (vec![5000, 31_001, 80], vec![31_002]));
 }

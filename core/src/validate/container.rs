@@ -54,13 +54,13 @@ fn parameters(app: &App, image: &DockerImage, found: &mut Violations) {
         match Parameters::parse(core::slice::from_ref(parameter)) {
             Err(error) => found.add(path, error.to_string()),
             Ok(Parameters { network: Some(network), .. }) => {
-                let own = if app.is_host_network() { "host" } else { "bridge" };
-                let same = network == own || network == "default";
+                let app_network = if app.is_host_network() { "host" } else { "bridge" };
+                let same = network == app_network || network == "default";
                 found.require(
                     same,
                     path,
                     format!(
-                        "the app is on the {own} network. Set the network in networks \
+                        "the app is on the {app_network} network. Set the network in networks \
                          instead, as in [{{\"mode\": \"host\"}}]"
                     ),
                 );
@@ -76,8 +76,8 @@ pub(super) fn new_options(old: Option<&App>, new: &App, found: &mut Violations) 
         let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
         docker.map(|docker| docker.parameters.clone()).unwrap_or_default()
     };
-    let known = old.map(options).unwrap_or_default();
-    for (i, option) in options(new).iter().enumerate().filter(|(_, option)| !known.contains(option))
+    let existing = old.map(options).unwrap_or_default();
+    for (i, option) in options(new).iter().enumerate().filter(|(_, option)| !existing.contains(option))
     {
         if let Err(error) = docker::validate_ignored_option(option) {
             found.add(format!("/container/docker/parameters({i})"), error.to_string());

@@ -11,8 +11,8 @@ const TOTAL_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 pub(super) fn check(old: Option<&App>, new: &App, found: &mut Violations) {
     // Existing violations are tolerated, so that a stored app can still be scaled or stopped.
-    let known = old.map(violations).unwrap_or_default();
-    for (path, message) in violations(new).into_iter().filter(|one| !known.contains(one)) {
+    let existing = old.map(violations).unwrap_or_default();
+    for (path, message) in violations(new).into_iter().filter(|violation| !existing.contains(violation)) {
         found.add(path, message);
     }
 }
@@ -67,12 +67,12 @@ fn processes(app: &App) -> Vec<Strings> {
 fn command(exec: &PodExec, path: &str) -> Strings {
     match &exec.command {
         PodCommand::Shell(line) => vec![(format!("{path}/exec/command/shell"), line.len())],
-        PodCommand::Argv(words) => arguments(words, &format!("{path}/exec/command/argv")),
+        PodCommand::Argv(args) => arguments(args, &format!("{path}/exec/command/argv")),
     }
 }
 
-fn arguments(words: &[String], path: &str) -> Strings {
-    words.iter().enumerate().map(|(i, word)| (format!("{path}({i})"), word.len())).collect()
+fn arguments(args: &[String], path: &str) -> Strings {
+    args.iter().enumerate().map(|(i, arg)| (format!("{path}({i})"), arg.len())).collect()
 }
 
 fn variables(env: &BTreeMap<String, EnvValue>, path: &str) -> Strings {

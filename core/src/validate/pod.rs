@@ -44,8 +44,8 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
     rollout::check(app, &mut common);
     partition::check(app, &mut common);
     found.0.extend(common.0.into_iter().map(|mut violation| {
-        let place = POD_FIELD_PATHS.iter().find(|(of_app, _)| violation.path.starts_with(of_app));
-        if let Some((of_app, of_pod)) = place {
+        let mapping = POD_FIELD_PATHS.iter().find(|(of_app, _)| violation.path.starts_with(of_app));
+        if let Some((of_app, of_pod)) = mapping {
             violation.path = format!("{of_pod}{}", &violation.path[of_app.len()..]);
         }
         violation
@@ -96,21 +96,21 @@ fn one_volume(app: &App, volume: &PodVolume, path: &str, found: &mut Violations)
             found.require(!host.is_empty(), format!("{path}/host"), "must not be empty");
         }
         VolumeSource::Secret(secret) => {
-            let known = app.secrets.contains_key(secret);
-            found.require(known, format!("{path}/secret"), EXISTS);
+            let is_declared = app.secrets.contains_key(secret);
+            found.require(is_declared, format!("{path}/secret"), EXISTS);
         }
         VolumeSource::Persistent { .. } => persistent(app, volume, path, found),
     }
 }
 
 /// An app's persistent volume is identified by its path, a pod's by its name.
-fn persistent(app: &App, named: &PodVolume, path: &str, found: &mut Violations) {
+fn persistent(app: &App, pod_volume: &PodVolume, path: &str, found: &mut Violations) {
     let VolumeSource::Persistent { kind, size_mib, max_size_mib, profile_name, constraints } =
-        named.source.clone()
+        pod_volume.source.clone()
     else {
         return;
     };
-    let (container_path, mode) = (named.name.clone(), VolumeMode::ReadWrite);
+    let (container_path, mode) = (pod_volume.name.clone(), VolumeMode::ReadWrite);
     let as_of_app = Volume::Persistent {
         container_path,
         mode,
@@ -122,8 +122,8 @@ fn persistent(app: &App, named: &PodVolume, path: &str, found: &mut Violations) 
     };
     let mut broken = Violations::default();
     volume::persistent(app, &as_of_app, path, &mut broken);
-    let place = format!("{path}/containerPath");
-    found.0.extend(broken.0.into_iter().map(|violation| match violation.path == place {
+    let field_path = format!("{path}/containerPath");
+    found.0.extend(broken.0.into_iter().map(|violation| match violation.path == field_path {
         true => Violation { path: format!("{path}/name"), ..violation },
         false => violation,
     }));
@@ -188,11 +188,11 @@ fn check_command(command: &PodCommand, path: &str, found: &mut Violations) {
             found.require(!line.is_empty(), &at, "must not be empty");
             command::reject_nul(line, at, found);
         }
-        PodCommand::Argv(words) => {
-            let filled = words.first().is_some_and(|word| !word.is_empty());
+        PodCommand::Argv(args) => {
+            let filled = args.first().is_some_and(|arg| !arg.is_empty());
             found.require(filled, format!("{path}/argv"), "must not be empty");
-            for (i, word) in words.iter().enumerate() {
-                command::reject_nul(word, format!("{path}/argv({i})"), found);
+            for (i, arg) in args.iter().enumerate() {
+                command::reject_nul(arg, format!("{path}/argv({i})"), found);
             }
         }
     }
@@ -217,8 +217,8 @@ fn one_image(app: &App, image: &PodImage, path: &str, found: &mut Violations) {
     found.require(!image.id.is_empty(), format!("{path}/id"), "must not be empty");
     let spaced = image.id.chars().any(|c| c.is_whitespace() || c.is_control());
     found.require(!spaced, format!("{path}/id"), "must not contain spaces");
-    let known = image.pull_config_secret.as_ref().is_none_or(|s| app.secrets.contains_key(s));
-    found.require(known, format!("{path}/pullConfig"), EXISTS);
+    let is_declared = image.pull_config_secret.as_ref().is_none_or(|s| app.secrets.contains_key(s));
+    found.require(is_declared, format!("{path}/pullConfig"), EXISTS);
 }
 
 fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violations) {

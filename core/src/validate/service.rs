@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 pub(super) fn check(app: &App, found: &mut Violations) {
     if app.labels.contains_key(LABEL_AUTOSCALE_IDLE) && !can_be_woken(app) {
-        let told = "requires an enabled TCP service port or a route, so that a request can wake \
+        let message = "requires an enabled TCP service port or a route, so that a request can wake \
              the app";
-        found.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), told);
+        found.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), message);
     }
     let none = BTreeMap::new();
     let mut labels = |path: String, labels: &BTreeMap<String, String>| {

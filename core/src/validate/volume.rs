@@ -51,8 +51,8 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
         "must not contain control characters",
     );
     let slashes = container_path.matches('/').count() * VOLUME_SLASH_BYTES;
-    let beside = app.id.safe().len() + VOLUME_ID_REST_BYTES + slashes;
-    let longest = VOLUME_ID_BYTES_MAX.saturating_sub(beside);
+    let overhead = app.id.safe().len() + VOLUME_ID_REST_BYTES + slashes;
+    let longest = VOLUME_ID_BYTES_MAX.saturating_sub(overhead);
     found.require(
         container_path.len() <= longest,
         &inside,

@@ -41,9 +41,9 @@ fn hosts(bench: &Bench) -> Vec<String> {
 
 #[test]
 fn settings_override_agent_attributes_and_survive_reregistration() {
-    let mut own = agent("n1", 1000, 100);
-    own.attributes = [("rack", "r0"), ("disk", "ssd")].map(|(k, v)| (k.into(), v.into())).into();
-    let mut bench = Bench::with(vec![own.clone()]);
+    let mut node = agent("n1", 1000, 100);
+    node.attributes = [("rack", "r0"), ("disk", "ssd")].map(|(k, v)| (k.into(), v.into())).into();
+    let mut bench = Bench::with(vec![node.clone()]);
     let id = AgentId::new("n1");
     let events = change(
         &mut bench,
@@ -54,7 +54,7 @@ fn settings_override_agent_attributes_and_survive_reregistration() {
     let expected = [("rack".to_string(), "r1".to_string())].into();
     assert_eq!(bench.state.attributes_of(&id), expected);
     assert_eq!(bench.state.roles_of(&id), BTreeSet::from(["gpu".to_string()]));
-    bench.must(Command::RegisterAgent { agent: own });
+    bench.must(Command::RegisterAgent { agent: node });
     assert_eq!(bench.state.attributes_of(&id), expected, "it has come back");
     // Settings that a change does not name stay; repeating a change has no effect.
     assert_eq!(change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None)), []);
@@ -66,9 +66,9 @@ fn settings_override_agent_attributes_and_survive_reregistration() {
     assert_eq!(bench.apply(unknown), Err(Rejection::AgentUnknown(AgentId::new("n9"))));
     let many: Vec<String> = (0..=AGENT_SETTINGS_MAX).map(|n| format!("a{n}")).collect();
     let many: Vec<(&str, Option<&str>)> = many.iter().map(|n| (n.as_str(), Some("x"))).collect();
-    let refused =
+    let result =
         bench.apply(Command::ChangeAgent { agent_id: id, change: agent_change(&many, None) });
-    assert_eq!(refused, Err(Rejection::AgentSettingsFull { max: AGENT_SETTINGS_MAX }));
+    assert_eq!(result, Err(Rejection::AgentSettingsFull { max: AGENT_SETTINGS_MAX }));
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn a_pending_instance_is_placed_once_an_agent_matches() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
     bench.create(on_rack(1));
     bench.settle();
-    let refused = bench.place().refused;
-    assert_eq!(refused.len(), 1);
+    let refusals = bench.place().refused;
+    assert_eq!(refusals.len(), 1);
     change(&mut bench, "n2", agent_change(&[("rack", Some("r1"))], None));
     bench.finish();
     assert_eq!(hosts(&bench), ["n2"]);
@@ -125,8 +125,8 @@ fn a_misplaced_task_stays_if_no_other_agent_fits() {
     change(&mut bench, "n2", agent_change(&[("rack", Some("r1"))], None));
     assert_eq!(bench.deployer(), [], "n2 has no room");
     assert_eq!(hosts(&bench), ["n1"]);
-    let room = agent("n2", 1000, 100);
-    bench.must(Command::RegisterAgent { agent: room });
+    let spare = agent("n2", 1000, 100);
+    bench.must(Command::RegisterAgent { agent: spare });
     // A singleton stops before its next task starts.
     bench.settle();
     assert!(bench.instances("/a").iter().all(|i| i.goal == Goal::Decommissioned));
@@ -136,17 +136,17 @@ fn a_misplaced_task_stays_if_no_other_agent_fits() {
 
 #[test]
 fn constraints_are_rechecked_when_an_agent_reports_new_attributes() {
-    let mut own = agent("n1", 1000, 100);
-    own.attributes = [("rack".to_string(), "r1".to_string())].into();
-    let mut bench = Bench::with(vec![own.clone(), {
+    let mut node = agent("n1", 1000, 100);
+    node.attributes = [("rack".to_string(), "r1".to_string())].into();
+    let mut bench = Bench::with(vec![node.clone(), {
         let mut other = agent("n2", 1000, 100);
-        other.attributes.clone_from(&own.attributes);
+        other.attributes.clone_from(&node.attributes);
         other
     }]);
     bench.create(on_rack(2));
     bench.finish();
-    own.attributes.clear();
-    bench.must(Command::RegisterAgent { agent: own });
+    node.attributes.clear();
+    bench.must(Command::RegisterAgent { agent: node });
     let task = |bench: &Bench, host: &str| {
         let tasks = bench.state.instances.values().filter_map(|i| i.task.clone());
         tasks.filter(|t| t.host == host).map(|t| t.misplaced).collect::<Vec<_>>()
@@ -196,18 +196,18 @@ proptest! {
     fn moves_keep_the_bounds_and_come_to_rest(
         count in 1..5u32,
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
-        turns in prop::collection::vec(action(), 0..80),
+        actions in prop::collection::vec(action(), 0..80),
     ) {
         let mut bench = Bench::with(NAMES.map(|name| agent(name, 10_000, 4096)).to_vec());
         change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
-        let mut wanted = on_rack(count);
-        wanted.upgrade = UpgradeStrategy { min_health_ppm: min_ppm, max_over_ppm: 0 };
-        bench.create(wanted);
+        let mut desired = on_rack(count);
+        desired.upgrade = UpgradeStrategy { min_health_ppm: min_ppm, max_over_ppm: 0 };
+        bench.create(desired);
         bench.finish();
-        let least = (u64::from(count) * min_ppm).div_ceil(PPM) as usize;
-        for turn in &turns {
+        let min = (u64::from(count) * min_ppm).div_ceil(PPM) as usize;
+        for step in &actions {
             bench.clock += 1000;
-            match turn {
+            match step {
                 Action::Rack(at, rack) => {
                     let value = (*rack > 0).then(|| format!("r{rack}"));
                     change(&mut bench, NAMES[*at], agent_change(&[("rack", value.as_deref())], None));
@@ -219,7 +219,7 @@ proptest! {
                 Action::Deploy => bench.settle_with(|before, command, after| {
                     if matches!(command, Command::Decommission { .. }) {
                         let (had, have) = (working(before), working(after));
-                        assert!(have >= least.min(had), "{had} -> {have}, at least {least}");
+                        assert!(have >= min.min(had), "{had} -> {have}, at least {min}");
                         assert!(have + 1 >= had.min(count as usize), "more than one at a time");
                     }
                 }),

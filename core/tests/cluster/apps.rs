@@ -218,8 +218,8 @@ fn a_removed_app_is_gone_at_once_and_its_tasks_stop() {
     // Its tasks can still be resolved, and its path is locked by the deployment.
     assert!(bench.instances("/a").iter().all(|i| bench.state.app_of(i).is_some()));
     let create = AppChange::Create(app("/a", 1));
-    let refused = bench.change(vec![create.clone()], false);
-    assert_eq!(refused, Err(Rejection::Locked(vec![remove])));
+    let result = bench.change(vec![create.clone()], false);
+    assert_eq!(result, Err(Rejection::Locked(vec![remove])));
 
     bench.settle();
     assert!(bench.instances("/a").iter().all(|i| i.goal == Goal::Decommissioned));

@@ -83,7 +83,7 @@ pub fn resident(id: &str, instances: u32, size_mib: u64) -> App {
 
 /// A pod of two containers, a tenth of a core each, the first of which may have a health check.
 pub fn pod(id: &str, instances: u32, line: &str, checked: bool) -> App {
-    let plain = app(id, instances);
+    let base = app(id, instances);
     let check = PodHealthCheck {
         probe: PodProbe::Exec { command: PodCommand::Shell("true".into()) },
         grace_ms: 300_000,
@@ -95,7 +95,7 @@ pub fn pod(id: &str, instances: u32, line: &str, checked: bool) -> App {
     let container = |name: &str, health_check| PodContainer {
         name: name.into(),
         exec: Some(PodExec { command: PodCommand::Shell(line.into()), override_entrypoint: None }),
-        resources: plain.resources,
+        resources: base.resources,
         resource_limits: None,
         endpoints: Vec::new(),
         image: None,
@@ -112,7 +112,7 @@ pub fn pod(id: &str, instances: u32, line: &str, checked: bool) -> App {
     };
     let containers = vec![container("one", checked.then_some(check)), container("two", None)];
     let pod = Pod { containers, volumes: Vec::new() };
-    App { cmd: None, resources: pod.resources(), pod: Some(pod), ..plain }
+    App { cmd: None, resources: pod.resources(), pod: Some(pod), ..base }
 }
 
 pub fn health_check() -> HealthCheck {
@@ -201,10 +201,10 @@ impl Bench {
     }
 
     pub fn must(&mut self, command: Command) -> Vec<Event> {
-        let shown = format!("{command:?}");
+        let description = format!("{command:?}");
         match self.apply(command) {
             Ok(events) => events,
-            Err(rejection) => panic!("{shown} is refused: {rejection}"),
+            Err(rejection) => panic!("{description} is refused: {rejection}"),
         }
     }
 
@@ -277,9 +277,9 @@ impl Bench {
         commands
     }
 
-    /// Run the deployer until it proposes nothing more; `look` gets each command with the state
+    /// Run the deployer until it proposes nothing more; `observe` gets each command with the state
     /// before and after.
-    pub fn settle_with(&mut self, mut look: impl FnMut(&State, &Command, &State)) {
+    pub fn settle_with(&mut self, mut observe: impl FnMut(&State, &Command, &State)) {
         for _ in 0..ROUNDS_MAX {
             let commands = self.deployer();
             if commands.is_empty() {
@@ -288,7 +288,7 @@ impl Bench {
             for command in commands {
                 let before = self.state.clone();
                 self.must(command.clone());
-                look(&before, &command, &self.state);
+                observe(&before, &command, &self.state);
             }
         }
         panic!("the deployer does not converge");
@@ -307,14 +307,14 @@ impl Bench {
                 // Like a real agent, count tasks but not reservations.
                 let tasks = || self.state.tasks_on(&a.id).map(|(_, task)| task);
                 let used = tasks().fold(Resources::default(), |sum, t| sum.plus(&t.resources));
-                let taken: Vec<u16> = tasks().flat_map(|t| t.ports.clone()).collect();
-                let held: Vec<HeldDevice> = tasks().flat_map(|t| t.devices.clone()).collect();
+                let used_ports: Vec<u16> = tasks().flat_map(|t| t.ports.clone()).collect();
+                let allocated: Vec<HeldDevice> = tasks().flat_map(|t| t.devices.clone()).collect();
                 let mut offer = Offer {
                     id: format!("offer-{}", a.name),
                     agent_id: a.id.clone(),
                     hostname: a.name.clone(),
                     free: a.total.minus(&used),
-                    ports: without_ports(&a.ports, &taken),
+                    ports: without_ports(&a.ports, &used_ports),
                     attributes: a.attributes.clone(),
                     roles: <_>::default(),
                     generation: self.state.applied_index,
@@ -325,7 +325,7 @@ impl Bench {
                     forbids: <_>::default(),
                     knows_jobs: true,
                 };
-                offer.mark_devices(&held, true);
+                offer.mark_devices(&allocated, true);
                 offer
             })
             .collect()
@@ -362,7 +362,7 @@ impl Bench {
         id: &InstanceId,
         state: TaskState,
         healthy: Option<bool>,
-        refused: Option<String>,
+        refusal: Option<String>,
     ) {
         let instance = &self.state.instances[id];
         let task = instance.task.as_ref().expect("the instance has a task");
@@ -376,7 +376,7 @@ impl Bench {
             exit_code: None,
             probes: None,
             containers: Vec::new(),
-            size: Some(SizeReport { version: instance.assigned_version(), refused }),
+            size: Some(SizeReport { version: instance.assigned_version(), refused: refusal }),
             restarts: 0,
             last_words: String::new(),
             reason: None,

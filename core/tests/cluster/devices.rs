@@ -42,19 +42,19 @@ fn an_app_follows_its_usb_device() {
     let mut bench = bench(&["n1", "n2"]);
     bench.create(with_devices("/zigbee", 1, "usb:10C4:EA60=/dev/zigbee"));
     bench.settle();
-    let refused = bench.place().refused;
+    let refusals = bench.place().refused;
     let nowhere = Reason::DeviceMissing { id: STICK.into(), taken: false };
-    assert_eq!(refused[0].per_agent.len(), 2);
-    assert!(refused[0].per_agent.iter().all(|(_, why)| *why == [nowhere.clone()]), "{refused:?}");
+    assert_eq!(refusals[0].per_agent.len(), 2);
+    assert!(refusals[0].per_agent.iter().all(|(_, why)| *why == [nowhere.clone()]), "{refusals:?}");
 
     plug(&mut bench, "n2", vec![device("stick#1", &[STICK], false)]);
     bench.finish();
     assert_eq!(task(&bench, "/zigbee").map(|t| t.host.as_str()), Some("n2"));
     let instance = bench.instances("/zigbee")[0];
-    let told = taskenv::assignment(&bench.stored("/zigbee").app, instance).expect("a task");
-    let held = HeldDevice { key: "stick#1".into(), shared: false };
+    let assignment = taskenv::assignment(&bench.stored("/zigbee").app, instance).expect("a task");
+    let allocated = HeldDevice { key: "stick#1".into(), shared: false };
     let path = Some("/dev/zigbee".to_string());
-    assert_eq!(told.spec.devices, [TaskDevice { id: STICK.into(), held, path }]);
+    assert_eq!(assignment.spec.devices, [TaskDevice { id: STICK.into(), held: allocated, path }]);
 
     // The device is unplugged. The agent stops the task, and the instance is pending, without
     // backoff, until an agent has the device.
@@ -80,16 +80,16 @@ fn exclusive_devices_have_one_task_and_shared_devices_many() {
     // The other id means the same stick.
     bench.create(with_devices("/two", 1, "serial:A1"));
     bench.settle();
-    let refused = bench.place().refused;
-    let taken = Reason::DeviceMissing { id: "serial:A1".into(), taken: true };
-    assert_eq!(refused[0].per_agent[0].1, std::slice::from_ref(&taken));
-    let told = forecast(&bench.state, bench.offers(), &bench.stored("/two").app);
-    assert_eq!(told.blockers[0].1, [taken]);
+    let refusals = bench.place().refused;
+    let in_use = Reason::DeviceMissing { id: "serial:A1".into(), taken: true };
+    assert_eq!(refusals[0].per_agent[0].1, std::slice::from_ref(&in_use));
+    let prediction = forecast(&bench.state, bench.offers(), &bench.stored("/two").app);
+    assert_eq!(prediction.blockers[0].1, [in_use]);
 
     // The state machine checks the assignment again, whatever the scheduler assumed.
     let id = bench.instances("/two")[0].id.clone();
-    let held = |key: &str| HeldDevice { key: key.into(), shared: false };
-    for devices in [vec![held("stick")], vec![], vec![held("a"), held("b")]] {
+    let allocated = |key: &str| HeldDevice { key: key.into(), shared: false };
+    for devices in [vec![allocated("stick")], vec![], vec![allocated("a"), allocated("b")]] {
         let (instance_id, agent_id) = (id.clone(), AgentId::new("n1"));
         let placed = InstancePlacement { instance_id, agent_id, ports: vec![], devices };
         let events = bench.must(Command::Assign { assignments: vec![placed] });
@@ -116,8 +116,8 @@ fn a_new_version_waits_for_the_device_of_the_old() {
     assert_eq!(bench.instances("/a").len(), 1);
     // The forecast counts the device that the replaced task will free.
     app.cmd = Some("sleep 3".into());
-    let told = forecast(&bench.state, bench.offers(), &app);
-    assert_eq!((told.unplaced, told.placements.len()), (0, 1));
+    let prediction = forecast(&bench.state, bench.offers(), &app);
+    assert_eq!((prediction.unplaced, prediction.placements.len()), (0, 1));
 }
 
 #[test]
@@ -135,12 +135,12 @@ fn a_drained_agent_keeps_tasks_that_use_its_devices() {
 }
 
 fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {
-    let one = (prop::collection::btree_set(0..5u8, 1..4), any::<bool>(), any::<bool>());
-    prop::collection::vec(one, 0..5).prop_map(|devices| {
-        let device = |(at, (ids, shared, taken)): (usize, (BTreeSet<u8>, bool, bool))| {
+    let device_strategy = (prop::collection::btree_set(0..5u8, 1..4), any::<bool>(), any::<bool>());
+    prop::collection::vec(device_strategy, 0..5).prop_map(|devices| {
+        let device = |(at, (ids, shared, in_use)): (usize, (BTreeSet<u8>, bool, bool))| {
             let ids = ids.into_iter().map(|id| format!("i2c:{id}")).collect();
             // An agent never marks shared devices as taken.
-            OfferedDevice { key: format!("d{at}"), ids, shared, taken: taken && !shared }
+            OfferedDevice { key: format!("d{at}"), ids, shared, taken: in_use && !shared }
         };
         devices.into_iter().enumerate().map(device).collect()
     })
@@ -166,9 +166,9 @@ proptest! {
     #[test]
     fn devices_are_given_once_and_whenever_possible(
         plugged in prop::collection::vec(plugged(), 1..3),
-        asked in prop::collection::vec(prop::collection::vec(0..5u8, 1..4), 1..6),
+        requested in prop::collection::vec(prop::collection::vec(0..5u8, 1..4), 1..6),
     ) {
-        let apps: Vec<App> = asked.iter().enumerate().map(|(at, ids)| {
+        let apps: Vec<App> = requested.iter().enumerate().map(|(at, ids)| {
             let ids: Vec<String> = ids.iter().map(|id| format!("i2c:{id}")).collect();
             with_devices(&format!("/a{at}"), 1, &ids.join(","))
         }).collect();
@@ -200,11 +200,11 @@ proptest! {
             };
             prop_assert_eq!(decided.devices.len(), requests.len());
             let free = free.get_mut(&decided.agent_id).expect("offered");
-            for (request, held) in requests.iter().zip(&decided.devices) {
-                let at = free.iter().position(|device| device.key == held.key);
+            for (request, allocated) in requests.iter().zip(&decided.devices) {
+                let at = free.iter().position(|device| device.key == allocated.key);
                 let at = at.expect("free, and given to nobody else");
-                prop_assert!(free[at].ids.contains(request) && free[at].shared == held.shared);
-                if !held.shared {
+                prop_assert!(free[at].ids.contains(request) && free[at].shared == allocated.shared);
+                if !allocated.shared {
                     free.remove(at);
                 }
             }

@@ -50,8 +50,8 @@ fn bounded(id: &str, instances: u32, min_health_ppm: u64, max_over_ppm: u64) -> 
 fn a_drained_agent_rejects_tasks_with_a_reason() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100)]);
     let id = AgentId::new("n1");
-    let told = drain(&mut bench, "n1");
-    assert_eq!(told, [Event::AgentDraining { agent_id: id.clone(), draining: true }]);
+    let emitted = drain(&mut bench, "n1");
+    assert_eq!(emitted, [Event::AgentDraining { agent_id: id.clone(), draining: true }]);
     assert_eq!(drain(&mut bench, "n1"), [], "it is drained already");
     let since = bench.state.draining[&id].since;
     bench.clock += 5000;
@@ -74,8 +74,8 @@ fn a_drained_agent_rejects_tasks_with_a_reason() {
     let events = bench.must(Command::Assign { assignments: vec![placed] });
     let reason = RefusedAssignment::AgentDraining;
     assert_eq!(events, [Event::AssignmentRefused { instance_id, agent_id: id.clone(), reason }]);
-    let told = undrain(&mut bench, "n1");
-    assert_eq!(told, [Event::AgentDraining { agent_id: id, draining: false }]);
+    let emitted = undrain(&mut bench, "n1");
+    assert_eq!(emitted, [Event::AgentDraining { agent_id: id, draining: false }]);
     assert_eq!(undrain(&mut bench, "n1"), []);
     bench.finish();
     assert_eq!(hosts(&bench, "/a"), ["n1"]);
@@ -143,9 +143,9 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
     };
     let expected = [("/a".to_string(), Goal::Decommissioned), ("/b".to_string(), Goal::Running)];
     assert_eq!(goals(&bench), expected, "n2 has room for one of the two");
-    let said = stays(&bench, "n1");
-    assert_eq!(said[0], DrainStatus::Stopping);
-    let DrainStatus::NoCapacity(agents) = &said[1] else { panic!("{said:?}") };
+    let statuses = stays(&bench, "n1");
+    assert_eq!(statuses[0], DrainStatus::Stopping);
+    let DrainStatus::NoCapacity(agents) = &statuses[1] else { panic!("{statuses:?}") };
     let n2 = agents.iter().find(|(id, _)| id.as_str() == "n2").expect("it is named");
     assert_eq!(n2.1[0].as_str(), "InsufficientMemory");
     bench.finish();
@@ -163,11 +163,11 @@ fn resident_and_unplaceable_tasks_stay() {
     bench.finish();
     drain(&mut bench, "n1");
     assert_eq!(bench.deployer(), []);
-    let said = stays(&bench, "n1");
-    assert_eq!(said[0], DrainStatus::Data);
-    let DrainStatus::NoCapacity(agents) = &said[1] else { panic!("{said:?}") };
+    let statuses = stays(&bench, "n1");
+    assert_eq!(statuses[0], DrainStatus::Data);
+    let DrainStatus::NoCapacity(agents) = &statuses[1] else { panic!("{statuses:?}") };
     assert_eq!(agents[0].1[0].as_str(), "AgentMaintenance");
-    assert!(said.iter().all(|stay| !stay.leaves_unaided()));
+    assert!(statuses.iter().all(|stay| !stay.leaves_unaided()));
     // Different rules apply to the tasks of an unreachable agent.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
     assert_eq!(stays(&bench, "n1"), [DrainStatus::Data, DrainStatus::Unreachable]);
@@ -217,8 +217,8 @@ fn constraints_fixed_ports_and_pods_move_too() {
     bench.finish();
     drain(&mut bench, "n1");
     assert_eq!(bench.deployer(), []);
-    let said = stays(&bench, "n1");
-    let DrainStatus::NoCapacity(agents) = &said[0] else { panic!("{said:?}") };
+    let statuses = stays(&bench, "n1");
+    let DrainStatus::NoCapacity(agents) = &statuses[0] else { panic!("{statuses:?}") };
     assert_eq!(agents[1].1[0].as_str(), "InsufficientPorts");
 }
 
@@ -240,8 +240,8 @@ fn a_change_of_the_app_comes_first() {
     let changes = vec![AppChange::Update(changed("/a")), AppChange::Update(second)];
     let deployment = bench.change(changes, false).expect("both change");
     drain(&mut bench, "n1");
-    let held = DrainStatus::Deployments(vec![deployment.clone()]);
-    assert_eq!(stays(&bench, "n1"), [held.clone(), held.clone()]);
+    let blocked = DrainStatus::Deployments(vec![deployment.clone()]);
+    assert_eq!(stays(&bench, "n1"), [blocked.clone(), blocked.clone()]);
     for _ in 0..10 {
         bench.settle();
         bench.place();
@@ -249,7 +249,7 @@ fn a_change_of_the_app_comes_first() {
         bench.clock += 10_000;
     }
     assert_eq!(bench.state.deployments[&deployment].current_step, 1, "it waits for /b");
-    assert_eq!(stays(&bench, "n1"), [held], "/a has gone, and /b says why it has not");
+    assert_eq!(stays(&bench, "n1"), [blocked], "/a has gone, and /b says why it has not");
     assert!(!hosts(&bench, "/a").contains(&"n1".to_string()));
     // The tasks of an app whose step is done move although its deployment continues.
     undrain(&mut bench, "n1");
@@ -378,9 +378,9 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// possible.
 fn capacity_bounds(app: &App) -> (u32, u32) {
     let n = u64::from(app.instances);
-    let least = (n * app.upgrade.min_health_ppm).div_ceil(PPM) as u32;
-    let most = (n * (PPM + app.upgrade.max_over_ppm) / PPM) as u32;
-    (least, if least < most { most } else { most + 1 })
+    let min = (n * app.upgrade.min_health_ppm).div_ceil(PPM) as u32;
+    let max = (n * (PPM + app.upgrade.max_over_ppm) / PPM) as u32;
+    (min, if min < max { max } else { max + 1 })
 }
 
 proptest! {
@@ -395,7 +395,7 @@ proptest! {
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
         over_ppm in prop_oneof![Just(0), Just(PPM / 2), Just(PPM)],
         single in any::<bool>(),
-        turns in prop::collection::vec(action(), 0..80),
+        actions in prop::collection::vec(action(), 0..80),
     ) {
         let mut bench = Bench::with(NAMES.map(|name| agent(name, 1200, 4096)).to_vec());
         let mut only = app("/s", 1);
@@ -405,17 +405,17 @@ proptest! {
             bench.create(only);
         }
         bench.finish();
-        for turn in &turns {
+        for step in &actions {
             bench.clock += 1000;
-            match turn {
+            match step {
                 Action::Drain(at) => drop(drain(&mut bench, NAMES[*at])),
                 Action::Undrain(at) => drop(undrain(&mut bench, NAMES[*at])),
                 Action::Deploy => bench.settle_with(|before, command, after| {
                     let app = &after.apps[&AppId::new("/a")].app;
-                    let (least, most) = capacity_bounds(app);
+                    let (min, max) = capacity_bounds(app);
                     if matches!(command, Command::Decommission { .. }) {
                         let (had, have) = (working(before, "/a"), working(after, "/a"));
-                        assert!(have >= least.min(had), "{had} -> {have}, at least {least}");
+                        assert!(have >= min.min(had), "{had} -> {have}, at least {min}");
                     }
                     let app_id = AppId::new("/a");
                     if let (Command::AddInstances { app_id: grown, .. }, true) =
@@ -424,7 +424,7 @@ proptest! {
                     {
                         let all = after.instances_of(&app_id).count() as u32;
                         let had = before.instances_of(&app_id).count() as u32;
-                        assert!(all <= most.max(had), "{had} -> {all}, at most {most}");
+                        assert!(all <= max.max(had), "{had} -> {all}, at most {max}");
                     }
                 }),
                 Action::Place => {

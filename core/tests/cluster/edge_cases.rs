@@ -24,19 +24,19 @@ fn running(apps: &[App]) -> Bench {
 
 #[test]
 fn unhealthy_tasks_go_first() {
-    let mut one = version("/a", 4, "one");
-    one.health_checks = vec![health_check()];
-    one.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
-    let mut bench = running(&[one.clone()]);
+    let mut v1 = version("/a", 4, "one");
+    v1.health_checks = vec![health_check()];
+    v1.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
+    let mut bench = running(&[v1.clone()]);
     let ids: Vec<InstanceId> = bench.instances("/a").iter().map(|i| i.id.clone()).collect();
-    let sick: BTreeSet<InstanceId> = [ids[1].clone(), ids[3].clone()].into();
-    for id in &sick {
+    let unhealthy: BTreeSet<InstanceId> = [ids[1].clone(), ids[3].clone()].into();
+    for id in &unhealthy {
         bench.report(id, TaskState::Running, Some(false));
     }
-    bench.update(App { cmd: Some("two".into()), ..one });
+    bench.update(App { cmd: Some("two".into()), ..v1 });
     bench.settle();
     let stopping = bench.instances("/a").into_iter().filter(|i| i.goal == Goal::Decommissioned);
-    assert_eq!(stopping.map(|i| i.id.clone()).collect::<BTreeSet<_>>(), sick);
+    assert_eq!(stopping.map(|i| i.id.clone()).collect::<BTreeSet<_>>(), unhealthy);
 }
 
 #[test]
@@ -86,21 +86,21 @@ fn a_rollback_restores_only_what_the_deployment_changed() {
 
 #[test]
 fn force_cancels_and_restores_nothing() {
-    let mut one = version("/a", 2, "one");
-    one.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
-    let mut bench = running(&[one.clone()]);
-    let second = bench.update(App { cmd: Some("two".into()), ..one.clone() });
+    let mut v1 = version("/a", 2, "one");
+    v1.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
+    let mut bench = running(&[v1.clone()]);
+    let second = bench.update(App { cmd: Some("two".into()), ..v1.clone() });
     bench.settle();
     bench.place();
     bench.obey();
     let started = bench.events.len();
-    let third = App { cmd: Some("three".into()), ..one };
+    let third = App { cmd: Some("three".into()), ..v1 };
     bench.change(vec![AppChange::Update(third)], true).expect("force overrides");
-    let told: Vec<&Event> = bench.events[started..].iter().collect();
+    let events: Vec<&Event> = bench.events[started..].iter().collect();
     let cancelled =
         |e: &&&Event| matches!(e, Event::DeploymentCancelled { id, .. } if *id == second);
-    assert_eq!(told.iter().filter(cancelled).count(), 1);
-    assert!(!told.iter().any(|e| matches!(e, Event::DeploymentUndone { .. })));
+    assert_eq!(events.iter().filter(cancelled).count(), 1);
+    assert!(!events.iter().any(|e| matches!(e, Event::DeploymentUndone { .. })));
     assert_eq!(bench.stored("/a").app.cmd.as_deref(), Some("three"));
     bench.finish();
     assert!(bench.instances("/a").iter().all(|i| bench.state.is_current(i)));
@@ -178,14 +178,14 @@ fn place(bench: &mut Bench) {
     for decision in decisions {
         let instance = &before.instances[&decision.instance_id];
         let app = before.app_of(instance).expect("its definition");
-        let own = config(instance);
+        let instance_config = config(instance);
         let alike: Vec<TaskPlace> =
-            placed.iter().filter(|(c, _, _)| *c == own).map(|(_, _, p)| p.clone()).collect();
-        let here = spot(&decision.agent_id);
+            placed.iter().filter(|(c, _, _)| *c == instance_config).map(|(_, _, p)| p.clone()).collect();
+        let placement = spot(&decision.agent_id);
         for rule in &app.constraints {
-            assert!(holds(rule, &here, &alike), "{rule:?} at {here:?} beside {alike:?}");
+            assert!(holds(rule, &placement, &alike), "{rule:?} at {placement:?} beside {alike:?}");
         }
-        placed.push((own, u64::MAX, here));
+        placed.push((instance_config, u64::MAX, placement));
     }
 }
 
@@ -199,8 +199,8 @@ proptest! {
         label in prop::option::of(prop_oneof![
             Just((LABEL_CANARY, "50%")), Just((LABEL_BLUE_GREEN, "true"))
         ]),
-        ends in prop::collection::vec((any::<usize>(), any::<bool>()), 0..20),
-        word in any::<bool>(),
+        exits in prop::collection::vec((any::<usize>(), any::<bool>()), 0..20),
+        intervene in any::<bool>(),
     ) {
         let racked = |name: &str, rack: &str| {
             let mut agent = agent(name, 10_000, 4096);
@@ -209,16 +209,16 @@ proptest! {
         };
         let mut bench =
             Bench::with(vec![racked("n1", "r1"), racked("n2", "r1"), racked("n3", "r2")]);
-        let mut one = version("/a", counts.0, "one");
-        one.constraints = rules;
-        bench.create(one.clone());
-        let mut two = App { cmd: Some("two".into()), instances: counts.1, ..one };
+        let mut v1 = version("/a", counts.0, "one");
+        v1.constraints = rules;
+        bench.create(v1.clone());
+        let mut two = App { cmd: Some("two".into()), instances: counts.1, ..v1 };
         two.labels = label.into_iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
-        for (at, (nth, killed)) in ends.iter().enumerate() {
+        for (at, (nth, killed)) in exits.iter().enumerate() {
             if at == 5 {
                 bench.change(vec![AppChange::Update(two.clone())], true).expect("updates");
             }
-            if at == 15 && word {
+            if at == 15 && intervene {
                 bench.promote_all();
             } else if at == 15 && let Some(id) = bench.state.deployments.keys().next().cloned() {
                 bench.roll_back(&id, RollbackReason::Requested).expect("rolls back");

@@ -64,8 +64,8 @@ fn parent_groups_are_created_implicitly_and_outlive_their_apps() {
     bench.finish();
     assert_eq!(groups(&bench), "/");
     change(&mut bench, vec![put("/g/h", &["/a"])], vec![]).expect("put");
-    let taken = Rejection::PathTaken(AppId::new("/g"), AppId::new("/g/h"));
-    assert_eq!(bench.change(vec![new("/g")], false), Err(taken));
+    let conflict = Rejection::PathTaken(AppId::new("/g"), AppId::new("/g/h"));
+    assert_eq!(bench.change(vec![new("/g")], false), Err(conflict));
     // Paths that only have the same beginning do not conflict.
     change(&mut bench, vec![put("/k-l", &["/a"])], vec![]).expect("put");
     bench.create(app("/k", 1));
@@ -78,14 +78,14 @@ fn group_changes_are_rejected_atomically() {
         .expect("created");
     bench.finish();
     let before = bench.state.clone();
-    let taken = |app: &str, group: &str| Rejection::PathTaken(AppId::new(app), AppId::new(group));
+    let conflict = |app: &str, group: &str| Rejection::PathTaken(AppId::new(app), AppId::new(group));
     let rows: Vec<(Vec<GroupChange>, Vec<AppChange>, Rejection)> = vec![
         (vec![create("/g")], vec![], Rejection::GroupExists(gid("/g"))),
         (vec![create("/")], vec![], Rejection::GroupExists(gid("/"))),
         (vec![create("/n"), create("/n")], vec![], Rejection::GroupExists(gid("/n"))),
-        (vec![create("/x")], vec![], taken("/x", "/x")),
-        (vec![put("/x/y", &[])], vec![], taken("/x", "/x/y")),
-        (vec![put("/n", &[])], vec![new("/n")], taken("/n", "/n")),
+        (vec![create("/x")], vec![], conflict("/x", "/x")),
+        (vec![put("/x/y", &[])], vec![], conflict("/x", "/x/y")),
+        (vec![put("/n", &[])], vec![new("/n")], conflict("/n", "/n")),
         (vec![GroupChange::Remove(gid("/no"))], vec![], Rejection::GroupUnknown(gid("/no"))),
         (vec![create("/n")], vec![new("/g/a")], Rejection::AppExists(AppId::new("/g/a"))),
         (vec![put("/g", &["/g"])], vec![], Rejection::DependencyCycle),
@@ -93,10 +93,10 @@ fn group_changes_are_rejected_atomically() {
     ];
     for (groups, apps, rejection) in rows {
         assert_eq!(preview(&bench.state, &groups, &apps), Err(rejection.clone()));
-        let shown = format!("{groups:?} {apps:?}");
-        assert_eq!(change(&mut bench, groups, apps), Err(rejection), "{shown}");
+        let description = format!("{groups:?} {apps:?}");
+        assert_eq!(change(&mut bench, groups, apps), Err(rejection), "{description}");
         let now = State { applied_index: 0, now: Time(0), ..bench.state.clone() };
-        assert!(now == State { applied_index: 0, now: Time(0), ..before.clone() }, "{shown}");
+        assert!(now == State { applied_index: 0, now: Time(0), ..before.clone() }, "{description}");
     }
 }
 
@@ -225,16 +225,16 @@ fn group_history_is_bounded_and_accurate() {
         past.push((root.groups[&GroupId::root()].version, root));
     }
     assert_eq!(bench.state.group_history.len(), GROUP_VERSIONS_MAX as usize);
-    let known = bench.state.group_versions(&GroupId::root());
-    assert_eq!(known.len(), GROUP_VERSIONS_MAX as usize + 1);
-    assert!(known.is_sorted_by(|a, b| a > b), "newest first");
-    for (version, root) in past.iter().rev().take(known.len()) {
+    let versions = bench.state.group_versions(&GroupId::root());
+    assert_eq!(versions.len(), GROUP_VERSIONS_MAX as usize + 1);
+    assert!(versions.is_sorted_by(|a, b| a > b), "newest first");
+    for (version, root) in past.iter().rev().take(versions.len()) {
         assert_eq!(bench.state.root_at(*version).as_ref(), Some(root));
     }
     assert_eq!(bench.state.root_at(past[0].0), None, "too long ago");
     assert_eq!(bench.state.root_at(Time(1)), None);
     let part = bench.state.group_versions(&gid("/g/h0"));
-    assert!(part.len() > 10 && part.iter().all(|v| known.contains(v)), "{part:?}");
+    assert!(part.len() > 10 && part.iter().all(|v| versions.contains(v)), "{part:?}");
     assert_eq!(bench.state.group_versions(&gid("/none")), []);
 }
 
@@ -250,10 +250,10 @@ fn large_changes_shorten_group_history() {
         let scaled = scaled.map(AppChange::Update).collect();
         change(&mut bench, vec![], scaled).expect("scaled");
     }
-    let kept = |c: &GroupChangeRecord| c.apps.values().flatten().count();
-    let kept: Vec<usize> = bench.state.group_history.iter().map(kept).collect();
-    assert_eq!(kept, [1000; 4]);
-    assert!(kept.iter().sum::<usize>() <= GROUP_HISTORY_APPS_MAX as usize);
+    let definition_count = |c: &GroupChangeRecord| c.apps.values().flatten().count();
+    let definition_count: Vec<usize> = bench.state.group_history.iter().map(definition_count).collect();
+    assert_eq!(definition_count, [1000; 4]);
+    assert!(definition_count.iter().sum::<usize>() <= GROUP_HISTORY_APPS_MAX as usize);
 }
 
 const PATHS: [&str; 6] = ["/a", "/a/b", "/a/b/c", "/a-b", "/d", "/d/e"];
@@ -307,12 +307,12 @@ proptest! {
                 prop_assert!(parent.is_none_or(|p| root.groups.contains_key(&p)), "{}", id);
             }
             let version = root.groups[&GroupId::root()].version;
-            past.retain(|(known, _)| *known != version);
+            past.retain(|(recorded, _)| *recorded != version);
             past.push((version, root));
         }
         for (version, root) in &past {
-            let known = bench.state.root_at(*version);
-            prop_assert_eq!(known.as_ref(), Some(root));
+            let recorded = bench.state.root_at(*version);
+            prop_assert_eq!(recorded.as_ref(), Some(root));
         }
         let bytes = serde_cbor::to_vec(&bench.state).expect("encodes");
         let read: State = serde_cbor::from_slice(&bytes).expect("decodes");

@@ -93,14 +93,14 @@ fn definition() -> impl Strategy<Value = Definition> {
     let ports = (prop::collection::vec(ports(), 0..3), any::<bool>());
     let volume = prop_oneof![2 => Just(0), 2 => Just(5), 1 => Just(8)];
     (0..6u32, 0..1500u64, 0..600u64, ports, 0..3u8, 0..8u8, volume).prop_map(
-        |(instances, cpus_milli, mem_mib, (ports, fixed), cmd, trial, volume)| Definition {
+        |(instances, cpus_milli, mem_mib, (ports, fixed), cmd, rollout, volume)| Definition {
             instances,
             cpus_milli,
             mem_mib,
             ports,
             fixed,
             cmd,
-            trial,
+            trial: rollout,
             volume,
         },
     )
@@ -161,8 +161,8 @@ fn build(name: usize, d: &Definition) -> App {
         (LABEL_BLUE_GREEN, "true"),
     ];
     // Half of all apps have no such label.
-    let asked = label.get(usize::from(d.trial)).into_iter();
-    app.labels = asked.map(|(label, value)| (label.to_string(), value.to_string())).collect();
+    let selected = label.get(usize::from(d.trial)).into_iter();
+    app.labels = selected.map(|(label, value)| (label.to_string(), value.to_string())).collect();
     app.port_definitions = d
         .ports
         .iter()
@@ -381,9 +381,9 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
 fn check_reservations(state: &State) -> Result<(), TestCaseError> {
     let mut volumes: BTreeSet<&VolumeId> = state.given_up.values().flat_map(|v| v.keys()).collect();
     prop_assert!(state.given_up.values().all(|volumes| !volumes.is_empty()));
-    for (id, kept) in &state.kept {
+    for (id, retained) in &state.kept {
         prop_assert!(!state.instances.contains_key(id), "{} is both retained and active", id);
-        for volume in &kept.reservation.volumes {
+        for volume in &retained.reservation.volumes {
             prop_assert!(volumes.insert(&volume.id), "{} is retained twice", volume.id);
         }
     }
@@ -404,9 +404,9 @@ fn check_reservations(state: &State) -> Result<(), TestCaseError> {
 
 /// The reservation of each instance.
 fn reservations(state: &State) -> BTreeMap<InstanceId, Reservation> {
-    let own = |i: &Instance| Some((i.id.clone(), i.reservation.clone()?));
-    let kept = state.kept.iter().map(|(id, kept)| (id.clone(), kept.reservation.clone()));
-    state.instances.values().filter_map(own).chain(kept).collect()
+    let active = |i: &Instance| Some((i.id.clone(), i.reservation.clone()?));
+    let retained = state.kept.iter().map(|(id, retained)| (id.clone(), retained.reservation.clone()));
+    state.instances.values().filter_map(active).chain(retained).collect()
 }
 
 /// Checks that no command takes a volume from a remaining instance or from retained data, that
@@ -418,18 +418,18 @@ fn check_no_volume_is_lost(
 ) -> Result<(), TestCaseError> {
     let now = reservations(after);
     for (id, reservation) in reservations(before) {
-        if let Some(kept) = now.get(&id) {
-            prop_assert_eq!(kept, &reservation);
+        if let Some(retained) = now.get(&id) {
+            prop_assert_eq!(retained, &reservation);
             continue;
         }
         prop_assert!(!after.instances.contains_key(&id), "{} lost its volumes", id);
-        let given_up = &after.given_up[&reservation.agent_id];
-        prop_assert!(reservation.volumes.iter().all(|v| given_up.contains_key(&v.id)));
+        let released = &after.given_up[&reservation.agent_id];
+        prop_assert!(reservation.volumes.iter().all(|v| released.contains_key(&v.id)));
     }
     for (agent, volumes) in &before.given_up {
         let left = after.given_up.get(agent);
-        let gone = volumes.keys().filter(|id| left.is_none_or(|left| !left.contains_key(*id)));
-        removed.extend(gone.cloned());
+        let deleted = volumes.keys().filter(|id| left.is_none_or(|left| !left.contains_key(*id)));
+        removed.extend(deleted.cloned());
     }
     for volume in now.values().flat_map(|r| &r.volumes) {
         prop_assert!(!removed.contains(&volume.id), "{} is wanted again", volume.id);

@@ -33,11 +33,11 @@ fn agents_must_be_admitted_and_known() {
         bench.apply(Command::RegisterAgent { agent: stranger }),
         Err(Rejection::NotAdmitted(AgentId::new("n2")))
     );
-    let away =
+    let set_reachable =
         |id: &str, reachable| Command::SetReachable { agent_id: AgentId::new(id), reachable };
-    assert_eq!(bench.apply(away("n2", false)), Err(Rejection::AgentUnknown(AgentId::new("n2"))));
-    assert_eq!(bench.must(away("n1", true)), []);
-    assert_eq!(bench.must(away("n1", false)).len(), 1);
+    assert_eq!(bench.apply(set_reachable("n2", false)), Err(Rejection::AgentUnknown(AgentId::new("n2"))));
+    assert_eq!(bench.must(set_reachable("n1", true)), []);
+    assert_eq!(bench.must(set_reachable("n1", false)).len(), 1);
     bench.must(Command::RegisterAgent { agent: agent("n1", 1000, 1024) });
     assert!(bench.state.agents[&AgentId::new("n1")].reachable);
 }
@@ -47,7 +47,7 @@ fn a_cluster_is_bootstrapped_once() {
     let mut bench = Bench::empty();
     let rotate = Command::RotateToken { join_secret_sha256: "new".into(), sealed: None };
     assert_eq!(bench.apply(rotate.clone()), Err(Rejection::NotFounded));
-    let founder = Node {
+    let bootstrap_node = Node {
         id: NodeId::new("n1"),
         name: "n1".into(),
         role: NodeRole::Full,
@@ -64,7 +64,7 @@ fn a_cluster_is_bootstrapped_once() {
         previous: vec![],
         rotation_due: false,
     };
-    let found = Command::Found { cluster, founder };
+    let found = Command::Found { cluster, founder: bootstrap_node };
     bench.must(found.clone());
     assert_eq!(bench.apply(found), Err(Rejection::AlreadyFounded));
     bench.must(rotate);
@@ -102,11 +102,11 @@ fn an_assignment_is_checked_again() {
     assert_eq!(assign(1, "n1", &[31_000]), Some(RefusedAssignment::PortTaken));
     assert_eq!(assign(1, "n1", &[31_001]), None);
     assert_eq!(assign(2, "n1", &[31_002]), Some(RefusedAssignment::NotEnough));
-    let away = Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false };
-    bench.must(away);
-    let gone = InstanceId::new("gone");
+    let set_unreachable = Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false };
+    bench.must(set_unreachable);
+    let missing = InstanceId::new("gone");
     for (id, reason) in
-        [(&gone, RefusedAssignment::InstanceGone), (&ids[2], RefusedAssignment::AgentUnreachable)]
+        [(&missing, RefusedAssignment::InstanceGone), (&ids[2], RefusedAssignment::AgentUnreachable)]
     {
         let placed = InstancePlacement {
             instance_id: id.clone(),
@@ -192,14 +192,14 @@ fn exits_delay_the_next_launch_but_kills_do_not() {
         (Lost, 1000, true),
         (Killed, 0, false),
     ];
-    for (ending, delay_ms, remembered) in cases {
+    for (exit_state, delay_ms, remembered) in cases {
         let mut bench = deployed(app("/a", 1));
         bench.place();
         let id = only(&bench, "/a").id;
-        bench.report(&id, ending, None);
+        bench.report(&id, exit_state, None);
         let record = bench.stored("/a");
-        assert_eq!(record.delay.delay_ms, delay_ms, "{ending:?}");
-        assert_eq!(record.last_failure.is_some(), remembered, "{ending:?}");
+        assert_eq!(record.delay.delay_ms, delay_ms, "{exit_state:?}");
+        assert_eq!(record.last_failure.is_some(), remembered, "{exit_state:?}");
         let now = Time(bench.clock);
         let wake = (delay_ms > 0).then(|| now.plus_ms(delay_ms));
         assert_eq!(bench.state.next_wake(now), wake);
@@ -213,9 +213,9 @@ fn exits_delay_the_next_launch_but_kills_do_not() {
             devices: vec![],
         };
         let events = bench.must(Command::Assign { assignments: vec![placed.clone()] });
-        let refused = (delay_ms > 0).then_some(RefusedAssignment::Delayed);
-        assert_eq!(refusal(&events), refused);
-        if refused.is_some() {
+        let expected = (delay_ms > 0).then_some(RefusedAssignment::Delayed);
+        assert_eq!(refusal(&events), expected);
+        if expected.is_some() {
             bench.must(Command::ResetDelay { app_id: AppId::new("/a") });
             let events = bench.must(Command::Assign { assignments: vec![placed] });
             assert_eq!(refusal(&events), None);
@@ -317,8 +317,8 @@ fn instances_are_never_added_beyond_the_count() {
     let ids = |names: &[&str]| names.iter().map(|n| id(n)).collect::<Vec<_>>();
     let add = |ids| Command::AddInstances { app_id: AppId::new("/a"), ids };
     assert_eq!(bench.must(add(ids(&["x", "y"]))), []);
-    let taken = bench.instances("/a")[0].id.clone();
-    assert_eq!(bench.apply(add(vec![taken.clone()])), Err(Rejection::InstanceExists(taken)));
+    let duplicate = bench.instances("/a")[0].id.clone();
+    assert_eq!(bench.apply(add(vec![duplicate.clone()])), Err(Rejection::InstanceExists(duplicate)));
     let twice = bench.apply(add(ids(&["x", "x"])));
     assert_eq!(twice, Err(Rejection::InstanceExists(id("x"))));
     // Instances are found by the path in their ids, so the ids of `/a` cannot contain `/a/b` or no
@@ -346,13 +346,13 @@ fn counts_follow_tasks() {
 fn a_huge_count_is_approached_in_bounded_batches() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
     bench.create(app("/a", u32::MAX));
-    for look in 1..=3u32 {
+    for pass in 1..=3u32 {
         let commands = bench.deployer();
         for command in commands {
             bench.must(command);
         }
-        let most = look * bramble_core::deploy::INSTANCES_ADDED_MAX;
-        assert!(bench.instances("/a").len() <= most as usize);
+        let max = pass * bramble_core::deploy::INSTANCES_ADDED_MAX;
+        assert!(bench.instances("/a").len() <= max as usize);
     }
 }
 

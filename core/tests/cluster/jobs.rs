@@ -54,13 +54,13 @@ fn due(state: &State, clock: u64) -> jobs::JobPass {
 fn run_job_loop(bench: &mut Bench) -> usize {
     let mut rounds = 0;
     loop {
-        let look = due(&bench.state, bench.clock);
-        if look.commands.is_empty() {
+        let pass = due(&bench.state, bench.clock);
+        if pass.commands.is_empty() {
             return rounds;
         }
         rounds += 1;
         assert!(rounds < 100_000, "the job loop does not converge");
-        look.commands.into_iter().for_each(|command| drop(bench.must(command)));
+        pass.commands.into_iter().for_each(|command| drop(bench.must(command)));
     }
 }
 
@@ -94,8 +94,8 @@ fn a_due_time_starts_one_run_even_with_two_leaders() {
     assert_eq!((run_job_loop(&mut bench), active(&bench, "a")), (0, 0));
     bench.clock += HOUR;
     // Two leaders see the same state, and the second one's commands arrive too late.
-    let look = due(&bench.state, bench.clock);
-    for command in look.commands.iter().chain(&look.commands) {
+    let pass = due(&bench.state, bench.clock);
+    for command in pass.commands.iter().chain(&pass.commands) {
         bench.must(command.clone());
     }
     assert_eq!(active(&bench, "a"), 1);
@@ -169,10 +169,10 @@ fn a_failed_run_is_retried_up_to_the_limit() {
         assert_eq!(placed.decisions.len(), 1);
         let id = placed.decisions[0].instance_id.clone();
         let agent_id = placed.decisions[0].agent_id.clone();
-        let told = taskenv::assignments_on(&bench.state, &agent_id);
-        assert_eq!(told[0].spec.alone.after_end, ExitPolicy::Retry { times: 3 - tries });
+        let assignments = taskenv::assignments_on(&bench.state, &agent_id);
+        assert_eq!(assignments[0].spec.alone.after_end, ExitPolicy::Retry { times: 3 - tries });
         let attempt = ("CHRONOS_JOB_RUN_ATTEMPT".to_string(), (tries - 1).to_string());
-        assert!(told[0].spec.env.contains(&attempt), "{:?}", told[0].spec.env);
+        assert!(assignments[0].spec.env.contains(&attempt), "{:?}", assignments[0].spec.env);
         bench.report(&id, TaskState::Failed, None);
         assert!(bench.place().decisions.is_empty(), "there is a delay");
         bench.clock += RETRY_DELAY_MS;
@@ -272,7 +272,7 @@ fn children_of_a_removed_job_get_its_parents_or_its_schedule() {
     bench.must(Command::RemoveJob { name: name("b") });
     assert_eq!(bench.state.jobs[&name("c")].job.trigger, parents(&["a"]));
     let goals: BTreeSet<bool> =
-        bench.state.instances.values().map(|one| one.goal == Goal::Running).collect();
+        bench.state.instances.values().map(|instance| instance.goal == Goal::Running).collect();
     assert_eq!(goals, [false].into(), "its run is stopped");
     end_all(&mut bench, TaskState::Killed);
     assert!(bench.state.instances.is_empty());
@@ -314,10 +314,10 @@ fn agents_without_job_support_get_no_runs() {
 
     let concerns = |now: u64| active_alerts(&bench.state, &Default::default(), Time(now));
     assert_eq!(concerns(bench.clock + 59_000), []);
-    let told = concerns(bench.clock + 61_000);
-    assert_eq!(told.len(), 1);
+    let alerts = concerns(bench.clock + 61_000);
+    assert_eq!(alerts.len(), 1);
     assert_eq!(
-        (&told[0].subject, told[0].kind),
+        (&alerts[0].subject, alerts[0].kind),
         (&AlertSubject::Job(name("a")), AlertKind::JobPending)
     );
 }
@@ -358,9 +358,9 @@ fn a_clock_that_was_decades_ahead_does_not_stop_jobs() {
     let mut bench = cluster();
     put(&mut bench, hourly("a")).expect("it is made");
     let mut at = |hours: u64| {
-        let look = jobs::due(&bench.state, Time(hours * HOUR), Time(bench.clock));
-        let commands = look.commands.len();
-        look.commands.into_iter().for_each(|command| drop(bench.must(command)));
+        let pass = jobs::due(&bench.state, Time(hours * HOUR), Time(bench.clock));
+        let commands = pass.commands.len();
+        pass.commands.into_iter().for_each(|command| drop(bench.must(command)));
         end_all(&mut bench, TaskState::Finished);
         let record = &bench.state.jobs[&name("a")];
         (commands, record.counts.successes, record.next.map(|next| next.0 / HOUR))
@@ -381,7 +381,7 @@ fn each_request_gets_its_own_run() {
     (0..3).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
     for left in [3, 2, 1] {
         bench.place();
-        let with_task = bench.state.instances.values().filter(|one| one.task.is_some()).count();
+        let with_task = bench.state.instances.values().filter(|instance| instance.task.is_some()).count();
         assert_eq!((bench.state.instances.len(), with_task), (left, 1), "one after the other");
         end_all(&mut bench, TaskState::Finished);
     }
@@ -422,7 +422,7 @@ fn failed_runs_take_turns_once_their_job_allows_only_one() {
 
 #[test]
 fn active_runs_are_bounded_with_many_overdue() {
-    for (missed, concurrent, most) in [
+    for (missed, concurrent, max) in [
         (MissedRunPolicy::Once, true, 1),
         (MissedRunPolicy::All, false, 1),
         (MissedRunPolicy::All, true, ACTIVE_RUNS_MAX),
@@ -431,7 +431,7 @@ fn active_runs_are_bounded_with_many_overdue() {
         put(&mut bench, Job { missed, concurrent, ..hourly("a") }).expect("it is made");
         bench.clock += 100_000 * HOUR;
         run_job_loop(&mut bench);
-        assert_eq!(active(&bench, "a"), most as usize, "{missed:?}");
+        assert_eq!(active(&bench, "a"), max as usize, "{missed:?}");
         // The user stops catching up on missed runs.
         put(&mut bench, hourly("a")).expect("it is changed");
         run_job_loop(&mut bench);

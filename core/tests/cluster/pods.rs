@@ -26,17 +26,17 @@ fn report_of(
         healthy: None,
         exit_code: None,
     };
-    let [one, two] = states;
+    let [first, two] = states;
     let status = TaskStatus {
         task_id: task.id,
         sequence: task.last_sequence + 1,
-        state: one.min(two),
+        state: first.min(two),
         message: String::new(),
         healthy: None,
         ip: None,
         exit_code: None,
         probes: None,
-        containers: [("one", one), ("two", two), ("stranger", one)].map(container).into(),
+        containers: [("one", first), ("two", two), ("stranger", first)].map(container).into(),
         size: None,
         restarts,
         last_words: String::new(),
@@ -53,15 +53,15 @@ fn containers_have_states_of_their_own() {
     bench.settle();
     bench.place();
     let id = bench.instances("/p")[0].id.clone();
-    let seen = |bench: &Bench| -> Vec<(TaskState, u64)> {
+    let container_states = |bench: &Bench| -> Vec<(TaskState, u64)> {
         let task = bench.state.instances[&id].task.as_ref().expect("it has a task");
         task.containers.iter().map(|c| (c.status.state, c.since.0)).collect()
     };
     let placed = bench.clock;
-    assert_eq!(seen(&bench), [(Staging, placed); 2]);
+    assert_eq!(container_states(&bench), [(Staging, placed); 2]);
     bench.clock += 10;
     report(&mut bench, &id, [Starting, Staging]);
-    assert_eq!(seen(&bench), [(Starting, placed + 10), (Staging, placed)]);
+    assert_eq!(container_states(&bench), [(Starting, placed + 10), (Staging, placed)]);
     bench.clock += 10;
     let events = report(&mut bench, &id, [Running, Running]);
     let changed = events.iter().find_map(|event| match event {
@@ -72,19 +72,19 @@ fn containers_have_states_of_their_own() {
     bench.clock += 10;
     // An agent that has restarted may report earlier states; the stored states do not go back.
     report(&mut bench, &id, [Finished, Starting]);
-    assert_eq!(seen(&bench), [(Finished, placed + 30), (Running, placed + 20)]);
+    assert_eq!(container_states(&bench), [(Finished, placed + 30), (Running, placed + 20)]);
     assert_eq!(bench.instances("/p").len(), 1, "a finished container does not stop the others");
     // The agent was disconnected and restarted the whole pod: the same task has new containers.
     bench.clock += 10;
     let task = bench.state.instances[&id].task.clone().expect("it has a task");
     report_of(&mut bench, &id, 1, [Running, Starting]);
-    assert_eq!(seen(&bench), [(Running, placed + 40), (Starting, placed + 40)]);
+    assert_eq!(container_states(&bench), [(Running, placed + 40), (Starting, placed + 40)]);
     let again = bench.state.instances[&id].task.clone().expect("it has a task");
     assert_eq!((&again.id, again.state), (&task.id, Running), "the task itself never goes back");
     // The same report again does not count as another restart.
     report_of(&mut bench, &id, 1, [Finished, Running]);
     report_of(&mut bench, &id, 1, [Starting, Starting]);
-    assert_eq!(seen(&bench), [(Finished, placed + 40), (Running, placed + 40)]);
+    assert_eq!(container_states(&bench), [(Finished, placed + 40), (Running, placed + 40)]);
 }
 
 #[test]
@@ -96,10 +96,10 @@ fn a_pod_uses_the_sum_of_its_containers_resources() {
     let placement = bench.place();
     assert_eq!((placement.decisions.len(), placement.refused.len()), (2, 1));
     assert_eq!(bench.state.used_on(&AgentId::new("n1")).resources.cpus_milli, 400);
-    let told = taskenv::assignments_on(&bench.state, &AgentId::new("n1"));
-    let names: Vec<&str> = told[0].spec.pod.iter().map(|c| c.name.as_str()).collect();
+    let assignments = taskenv::assignments_on(&bench.state, &AgentId::new("n1"));
+    let names: Vec<&str> = assignments[0].spec.pod.iter().map(|c| c.name.as_str()).collect();
     assert_eq!(names, ["one", "two"]);
-    assert_eq!(told[0].spec.resources.cpus_milli, 200);
+    assert_eq!(assignments[0].spec.resources.cpus_milli, 200);
 }
 
 #[test]

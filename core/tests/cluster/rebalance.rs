@@ -46,8 +46,8 @@ fn run(bench: &mut Bench, seconds: u64) {
                     let ready = before
                         .instances_of(app_id)
                         .filter(|i| i.task.as_ref().is_some_and(|t| t.healthy == Some(true)));
-                    let wanted = before.apps[app_id].app.instances as usize;
-                    assert!(ready.count() > wanted, "the successor works first");
+                    let desired = before.apps[app_id].app.instances as usize;
+                    assert!(ready.count() > desired, "the successor works first");
                 }
             }
         });
@@ -132,12 +132,12 @@ fn ineligible_tasks_are_not_rebalanced() {
     let mut bench = returned(&["n1", "n2"], &[app("/a", 3)]);
     bench.clock += REBALANCE_AFTER_MS;
     assert!(proposed_move(&bench).is_some());
-    let mut sick = bench.state.clone();
-    sick.apps.get_mut(&AppId::new("/a")).expect("it is there").app_mut().health_checks =
+    let mut unhealthy = bench.state.clone();
+    unhealthy.apps.get_mut(&AppId::new("/a")).expect("it is there").app_mut().health_checks =
         vec![crate::bench::health_check()];
-    let instance = sick.instances.values_mut().next().expect("one");
+    let instance = unhealthy.instances.values_mut().next().expect("one");
     instance.task.as_mut().expect("a task").healthy = Some(false);
-    assert_eq!(deploy::rebalance(&sick, Time(bench.clock)), None);
+    assert_eq!(deploy::rebalance(&unhealthy, Time(bench.clock)), None);
     let mut late = bench.state.clone();
     late.now = Time(bench.clock + REBALANCE_FOR_MS);
     assert_eq!(deploy::rebalance(&late, late.now), None, "only for a while");
@@ -195,14 +195,14 @@ proptest! {
     fn evening_out_comes_to_an_end(
         sizes in prop::collection::vec((500..4000u64, 100..2000u64), 2..5),
         apps in prop::collection::vec((1..5u32, 20..400u64, 5..200u64), 1..8),
-        away in 1..4usize,
+        unreachable in 1..4usize,
     ) {
         let names: Vec<String> = (0..sizes.len()).map(|n| format!("n{n}")).collect();
         let agents = names.iter().zip(&sizes);
         let agents: Vec<Agent> = agents.map(|(n, (cpus, mem))| agent(n, *cpus, *mem)).collect();
         let mut bench = Bench::with(agents);
-        let away: Vec<AgentId> = names.iter().skip(1).take(away).map(AgentId::new).collect();
-        for id in &away {
+        let unreachable: Vec<AgentId> = names.iter().skip(1).take(unreachable).map(AgentId::new).collect();
+        for id in &unreachable {
             bench.must(Command::SetReachable { agent_id: id.clone(), reachable: false });
         }
         for (at, (instances, cpus_milli, mib)) in apps.iter().enumerate() {
@@ -218,7 +218,7 @@ proptest! {
                 bench.obey();
             }
         }
-        for id in &away {
+        for id in &unreachable {
             bench.must(Command::SetReachable { agent_id: id.clone(), reachable: true });
         }
         let mut moves = 0;

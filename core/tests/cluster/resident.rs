@@ -23,7 +23,7 @@ fn released(bench: &Bench) -> BTreeSet<VolumeId> {
 
 /// Returns the retained volumes of removed apps.
 fn retained(bench: &Bench) -> BTreeSet<VolumeId> {
-    let volumes = bench.state.kept.values().flat_map(|kept| &kept.reservation.volumes);
+    let volumes = bench.state.kept.values().flat_map(|data| &data.reservation.volumes);
     volumes.map(|volume| volume.id.clone()).collect()
 }
 
@@ -41,10 +41,10 @@ fn the_first_task_reserves_and_the_others_return() {
     bench.create(resident("/db", 1, 10));
     bench.finish();
     let first = bench.instances("/db")[0].clone();
-    let kept = first.reservation.clone().expect("reserved with the first task");
+    let reservation = first.reservation.clone().expect("reserved with the first task");
     let uuid = first.id.0.rsplit_once("instance-").expect("an instance id").1;
-    assert_eq!(kept.volumes[0].id.as_str(), format!("db#data#{uuid}"));
-    assert_eq!((kept.volumes[0].id.uuid(), kept.host.as_str()), (uuid, "n1"));
+    assert_eq!(reservation.volumes[0].id.as_str(), format!("db#data#{uuid}"));
+    assert_eq!((reservation.volumes[0].id.uuid(), reservation.host.as_str()), (uuid, "n1"));
 
     // The task fails, is killed, restarted and changed: it is always the same instance on the same
     // agent.
@@ -60,7 +60,7 @@ fn the_first_task_reserves_and_the_others_return() {
     bench.update(changed);
     bench.finish();
     let last = bench.instances("/db")[0].clone();
-    assert_eq!((&last.id, last.reservation, last.incarnation), (&first.id, Some(kept), 5));
+    assert_eq!((&last.id, last.reservation, last.incarnation), (&first.id, Some(reservation), 5));
     assert_eq!(last.version, bench.stored("/db").app.version);
     assert!(released(&bench).is_empty());
 }
@@ -244,8 +244,8 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
     bench.report(&id, TaskState::Failed, None);
     bench.must(Command::SetReachable { agent_id: home.clone(), reachable: false });
     bench.clock += 400_000;
-    let refused = bench.place().refused;
-    let reasons: Vec<_> = refused[0].per_agent.iter().map(|(a, r)| (a.as_str(), r)).collect();
+    let refusals = bench.place().refused;
+    let reasons: Vec<_> = refusals[0].per_agent.iter().map(|(a, r)| (a.as_str(), r)).collect();
     let bound = vec![Reason::NoCorrespondingReservationFound { host: "n1".into() }];
     assert_eq!(reasons, [("n2", &bound)]);
     let placed = InstancePlacement {
@@ -270,9 +270,9 @@ fn volumes_reserve_disk_while_no_task_runs() {
     let mut bench = Bench::with(vec![small]);
     bench.create(resident("/db", 3, 10));
     bench.settle();
-    let refused = bench.place().refused;
+    let refusals = bench.place().refused;
     let (need_bytes, free_bytes) = (10 * BYTES_PER_MIB, 5 * BYTES_PER_MIB);
-    assert_eq!(refused[0].per_agent[0].1, [Reason::InsufficientDisk { need_bytes, free_bytes }]);
+    assert_eq!(refusals[0].per_agent[0].1, [Reason::InsufficientDisk { need_bytes, free_bytes }]);
     bench.change(vec![AppChange::Update(resident("/db", 0, 10))], true).expect("scales");
     bench.obey();
     bench.finish();
@@ -280,9 +280,9 @@ fn volumes_reserve_disk_while_no_task_runs() {
     other.resources.disk_bytes = 6 * BYTES_PER_MIB;
     bench.create(other);
     bench.settle();
-    let refused = bench.place().refused;
+    let refusals = bench.place().refused;
     let (need_bytes, free_bytes) = (6 * BYTES_PER_MIB, 5 * BYTES_PER_MIB);
-    assert_eq!(refused[0].per_agent[0].1, [Reason::InsufficientDisk { need_bytes, free_bytes }]);
+    assert_eq!(refusals[0].per_agent[0].1, [Reason::InsufficientDisk { need_bytes, free_bytes }]);
 }
 
 #[test]

@@ -31,8 +31,8 @@ fn used_mib(bench: &Bench, agent: &str) -> u64 {
     bench.state.used_on(&AgentId::new(agent)).resources.mem_bytes / MIB
 }
 
-/// Reports the result of every pending resize. `refused` is the reason for a failure.
-fn report_resizes(bench: &mut Bench, refused: Option<&str>) {
+/// Reports the result of every pending resize. `refusal` is the reason for a failure.
+fn report_resizes(bench: &mut Bench, refusal: Option<&str>) {
     let instances: Vec<Instance> = bench.state.instances.values().cloned().collect();
     for instance in instances {
         let Some(task) = instance.task.as_ref().filter(|t| t.resizing().is_some()) else {
@@ -53,7 +53,7 @@ fn report_resizes(bench: &mut Bench, refused: Option<&str>) {
             reason: None,
             size: Some(SizeReport {
                 version: instance.assigned_version(),
-                refused: refused.map(str::to_string),
+                refused: refusal.map(str::to_string),
             }),
         };
         bench.must(Command::RecordStatus { statuses: vec![status] });
@@ -72,9 +72,9 @@ fn running_tasks_keep_their_ids_and_get_the_new_size() {
     // task has its new size yet.
     assert_eq!((ids(&bench), used_mib(&bench, "n1")), (before.clone(), 64));
     let version = bench.stored("/a").app.version;
-    for told in taskenv::assignments_on(&bench.state, &AgentId::new("n1")) {
-        assert_eq!((told.app_version, told.spec.mem_limit_bytes), (version, Some(64 * MIB)));
-        assert_eq!(told.spec.resources.mem_bytes, 32 * MIB);
+    for assignment in taskenv::assignments_on(&bench.state, &AgentId::new("n1")) {
+        assert_eq!((assignment.app_version, assignment.spec.mem_limit_bytes), (version, Some(64 * MIB)));
+        assert_eq!(assignment.spec.resources.mem_bytes, 32 * MIB);
     }
     assert_eq!(bench.state.deployments.len(), 1);
     assert!(bench.deployer().is_empty());
@@ -105,8 +105,8 @@ fn a_task_whose_resize_fails_is_replaced() {
     bench.settle();
     report_resizes(&mut bench, Some("in use"));
     assert_eq!(used_mib(&bench, "n1"), 64, "it keeps what it had");
-    let told = taskenv::assignments_on(&bench.state, &AgentId::new("n1")).remove(0);
-    assert_eq!(told.spec.mem_limit_bytes, Some(64 * MIB), "and is told so");
+    let assignment = taskenv::assignments_on(&bench.state, &AgentId::new("n1")).remove(0);
+    assert_eq!(assignment.spec.mem_limit_bytes, Some(64 * MIB), "and is told so");
     let verdicts = bench.state.resizable(&AppId::new("/a"));
     assert_eq!(verdicts[0].1, Err(Unresizable::Refused("in use".into())));
     bench.finish();
@@ -232,8 +232,8 @@ fn a_size_and_a_count_change_together() {
         let before = ids(&bench);
         bench.update(sized(count, 32));
         bench.finish();
-        let kept = ids(&bench).iter().filter(|id| before.contains(id)).count();
-        assert_eq!((ids(&bench).len(), kept), (count as usize, count.min(3) as usize));
+        let retained = ids(&bench).iter().filter(|id| before.contains(id)).count();
+        assert_eq!((ids(&bench).len(), retained), (count as usize, count.min(3) as usize));
         assert_eq!(used_mib(&bench, "n1"), 32 * u64::from(count));
     }
 }

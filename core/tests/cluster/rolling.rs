@@ -130,9 +130,9 @@ impl Change {
     /// During a staged rollout the larger count applies, and blue/green may double it.
     fn bounds(&self, state: &State) -> (usize, usize) {
         let id = AppId::new("/a");
-        let wanted = state.apps[&id].app.instances;
-        let held = state.staged_rollout(&id);
-        let n = u64::from(held.map_or(wanted, |held| wanted.max(held.stable_instances)));
+        let desired = state.apps[&id].app.instances;
+        let staged = state.staged_rollout(&id);
+        let n = u64::from(staged.map_or(desired, |staged| desired.max(staged.stable_instances)));
         let min = (n * self.min_ppm).div_ceil(PPM) as usize;
         let max = (n * (PPM + self.over_ppm) / PPM) as usize;
         let (min, max) = match (min == max, self.resident) {
@@ -140,8 +140,8 @@ impl Change {
             (true, false) => (min, max + 1),
             (true, true) => (min.saturating_sub(1), max),
         };
-        match held.filter(|held| held.kind == RolloutKind::BlueGreen) {
-            Some(held) => (min, max.max((wanted + held.stable_instances) as usize)),
+        match staged.filter(|staged| staged.kind == RolloutKind::BlueGreen) {
+            Some(staged) => (min, max.max((desired + staged.stable_instances) as usize)),
             None => (min, max),
         }
     }
@@ -187,9 +187,9 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
             assert!(have <= max, "{have} instances, at most {max}");
             assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
             let id = AppId::new("/a");
-            let wanted = after.apps[&id].app.instances;
+            let desired = after.apps[&id].app.instances;
             let fresh =
-                after.staged_rollout(&id).map_or(wanted, |held| held.desired_new_instances(wanted));
+                after.staged_rollout(&id).map_or(desired, |staged| staged.desired_new_instances(desired));
             assert!(running(after, true) <= fresh as usize, "at most {fresh} new ones");
         }
         Command::AddStable { ids, .. } => {
@@ -211,9 +211,9 @@ fn nth(bench: &Bench, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Opti
     (!fitting.is_empty()).then(|| fitting[n % fitting.len()].clone())
 }
 
-fn perform(bench: &mut Bench, change: &Change, turn: &Action) {
+fn perform(bench: &mut Bench, change: &Change, step: &Action) {
     bench.clock += 100;
-    match turn {
+    match step {
         Action::Deploy => {
             bench.settle_with(|before, command, after| {
                 check_command(change, before, command, after)
@@ -271,18 +271,18 @@ proptest! {
     #[test]
     fn a_rolling_change_keeps_its_bounds_and_ends(
         change in change(),
-        turns in prop::collection::vec(action(), 0..120),
+        actions in prop::collection::vec(action(), 0..120),
     ) {
         let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
         bench.create(change.app(change.before, "sleep 1"));
         bench.finish();
         let app = change.app(change.after, "sleep 20");
         let id = bench.update(app);
-        for turn in &turns {
+        for step in &actions {
             if !bench.state.deployments.contains_key(&id) {
                 break;
             }
-            perform(&mut bench, &change, turn);
+            perform(&mut bench, &change, step);
         }
         // From now on every task follows its assignment.
         for _ in 0..200 {
@@ -301,8 +301,8 @@ proptest! {
         awake.retain(|i| !i.is_parked());
         prop_assert!(awake.iter().all(|i| i.version >= config));
         // Parked instances hold earlier data; there are never more than the largest count.
-        let most = if change.resident { change.before.max(change.after) } else { change.after };
-        prop_assert!(bench.instances("/a").len() <= most as usize);
+        let max = if change.resident { change.before.max(change.after) } else { change.after };
+        prop_assert!(bench.instances("/a").len() <= max as usize);
     }
 
     /// The bounds hold whatever users request, and the rollout finishes once users promote every
@@ -310,7 +310,7 @@ proptest! {
     #[test]
     fn a_version_on_trial_keeps_its_bounds_and_ends(
         (change, labels) in (change(), rollout_labels()),
-        turns in prop::collection::vec(action_or_user_request(), 0..150),
+        actions in prop::collection::vec(action_or_user_request(), 0..150),
     ) {
         let staged = labels.iter().any(|(label, _)| *label == LABEL_BLUE_GREEN);
         let change = Change { resident: change.resident && !staged, labels, ..change };
@@ -318,8 +318,8 @@ proptest! {
         bench.create(change.app_with_rollout(change.before, "sleep 1"));
         bench.finish();
         bench.update(change.app_with_rollout(change.after, "sleep 20"));
-        for turn in &turns {
-            perform(&mut bench, &change, turn);
+        for step in &actions {
+            perform(&mut bench, &change, step);
         }
         // From now on every task follows its assignment, and users promote.
         for _ in 0..200 {
@@ -342,7 +342,7 @@ proptest! {
     #[test]
     fn the_count_is_kept(
         instances in 0..6u32,
-        turns in prop::collection::vec(action(), 0..80),
+        actions in prop::collection::vec(action(), 0..80),
         kills in prop::collection::vec(any::<usize>(), 0..4),
     ) {
         let change = Change {
@@ -354,19 +354,19 @@ proptest! {
         let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
         bench.create(change.app(instances, "sleep 1"));
         bench.finish();
-        for (at, turn) in turns.iter().enumerate() {
+        for (at, step) in actions.iter().enumerate() {
             if let Some(instance) =
                 kills.get(at).and_then(|n| nth(&bench, *n, |_, _| true))
             {
                 bench.must(Command::Decommission { ids: vec![instance.id] });
             }
-            match turn {
+            match step {
                 Action::Deploy => bench.settle(),
-                turn => perform(&mut bench, &change, turn),
+                step => perform(&mut bench, &change, step),
             }
-            let wanted =
+            let desired =
                 bench.state.instances.values().filter(|i| i.goal == Goal::Running).count();
-            prop_assert!(wanted <= instances as usize);
+            prop_assert!(desired <= instances as usize);
         }
         bench.finish();
         prop_assert_eq!(bench.instances("/a").len(), instances as usize);
@@ -375,7 +375,7 @@ proptest! {
     #[test]
     fn forcing_one_change_over_another_still_ends(
         counts in prop::collection::vec(0..5u32, 1..5),
-        turns in prop::collection::vec(action(), 0..60),
+        actions in prop::collection::vec(action(), 0..60),
     ) {
         let change = Change {
             before: 0, after: 0, min_ppm: PPM, over_ppm: 0, checked: true, resident: false,
@@ -385,13 +385,13 @@ proptest! {
         };
         let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
         bench.create(change.app(2, "sleep 1"));
-        let mut turns = turns.iter();
+        let mut actions = actions.iter();
         let mut last = 2;
         for (nth, count) in counts.iter().enumerate() {
-            for turn in turns.by_ref().take(15) {
-                match turn {
+            for step in actions.by_ref().take(15) {
+                match step {
                     Action::Deploy => bench.settle(),
-                    turn => perform(&mut bench, &change, turn),
+                    step => perform(&mut bench, &change, step),
                 }
             }
             // Every other change only scales.

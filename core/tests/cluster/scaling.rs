@@ -36,8 +36,8 @@ fn only_the_observed_version_is_scaled() {
     scale(&mut bench, old, 3).expect("nothing happens");
     assert_eq!(present(&bench), (version, 1));
     // A deployment that the autoscaler did not start is in progress.
-    let refused = scale(&mut bench, version, 3);
-    assert!(matches!(refused, Err(Rejection::Locked(_))), "{refused:?}");
+    let result = scale(&mut bench, version, 3);
+    assert!(matches!(result, Err(Rejection::Locked(_))), "{result:?}");
     bench.finish();
     scale(&mut bench, version, 3).expect("it is scaled");
     assert_eq!(present(&bench).1, 3);
@@ -48,26 +48,26 @@ fn only_the_observed_version_is_scaled() {
     bench.finish();
     assert_eq!(bench.instances("/a").len(), 4);
     let deeds = bench.stored("/a").notes.iter().map(|note| note.deed.clone());
-    let own =
+    let scaled_entry =
         |before, instances| AuditEntry::Scaled { before, instances, reason: "a reason".into() };
-    assert_eq!(deeds.collect::<Vec<_>>(), [own(1, 3), own(3, 4)]);
+    assert_eq!(deeds.collect::<Vec<_>>(), [scaled_entry(1, 3), scaled_entry(3, 4)]);
 }
 
 #[test]
 fn a_manual_count_overrides_autoscaling_for_a_while() {
     let mut bench = started();
-    let held = |bench: &Bench, after_ms| {
+    let is_overridden = |bench: &Bench, after_ms| {
         let record = bench.stored("/a");
         has_manual_override(record, record.app.version.plus_ms(after_ms))
     };
-    assert!(!held(&bench, 0), "a new app has no manual override");
+    assert!(!is_overridden(&bench, 0), "a new app has no manual override");
     bench.update(app("/a", 2));
     bench.finish();
-    assert!(held(&bench, 60_000) && !held(&bench, 600_000));
+    assert!(is_overridden(&bench, 60_000) && !is_overridden(&bench, 600_000));
     let (version, _) = present(&bench);
     bench.clock += 1000;
     scale(&mut bench, version, 3).expect("it is scaled");
-    assert!(was_autoscaled(bench.stored("/a")) && !held(&bench, 0));
+    assert!(was_autoscaled(bench.stored("/a")) && !is_overridden(&bench, 0));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
         bench.obey();
     }
     let commands = |bench: &Bench| {
-        let of = |one: &Instance| bench.stored("/a").at_version(one.version).unwrap().cmd.clone();
+        let of = |instance: &Instance| bench.stored("/a").at_version(instance.version).unwrap().cmd.clone();
         let mut all: Vec<_> = bench.instances("/a").into_iter().map(of).collect();
         all.sort();
         all

@@ -87,28 +87,28 @@ fn value<'a>(field: &str, place: &'a TaskPlace) -> Option<&'a String> {
 }
 
 /// Reference implementation of constraints (Marathon's contract, section 7) that counts in lists.
-pub fn holds(rule: &Constraint, here: &TaskPlace, placed: &[TaskPlace]) -> bool {
-    let Some(mine) = value(&rule.field, here) else { return rule.operator == Operator::Unlike };
+pub fn holds(rule: &Constraint, candidate: &TaskPlace, placed: &[TaskPlace]) -> bool {
+    let Some(mine) = value(&rule.field, candidate) else { return rule.operator == Operator::Unlike };
     let all: Vec<&String> = placed.iter().filter_map(|p| value(&rule.field, p)).collect();
     let same = all.iter().filter(|v| **v == mine).count();
-    let given = rule.value.as_deref();
-    let number = || given.and_then(|v| v.parse::<usize>().ok());
-    let listed = || given.is_some_and(|v| v.split('|').any(|part| part == mine));
+    let operand = rule.value.as_deref();
+    let number = || operand.and_then(|v| v.parse::<usize>().ok());
+    let listed = || operand.is_some_and(|v| v.split('|').any(|part| part == mine));
     match rule.operator {
         Operator::Unique => same == 0,
-        Operator::Cluster => match given {
+        Operator::Cluster => match operand {
             Some(v) => v == mine,
             None => all.first().is_none_or(|first| *first == mine),
         },
         Operator::GroupBy => {
             let groups: BTreeSet<&String> = all.iter().copied().collect();
-            let least = groups.iter().map(|g| all.iter().filter(|v| *v == g).count()).min();
-            same == 0 || (groups.len() >= number().unwrap_or(0) && least == Some(same))
+            let min = groups.iter().map(|g| all.iter().filter(|v| *v == g).count()).min();
+            same == 0 || (groups.len() >= number().unwrap_or(0) && min == Some(same))
         }
         Operator::Like => listed(),
         Operator::Unlike => !listed(),
         Operator::MaxPer => number().is_some_and(|n| same < n),
-        Operator::Is => given == Some(mine),
+        Operator::Is => operand == Some(mine),
     }
 }
 
@@ -118,12 +118,12 @@ fn suits(
     place: &TaskPlace,
     left: &Remaining,
     placed: &[TaskPlace],
-    named: &[u16],
+    fixed_ports: &[u16],
 ) -> bool {
     let requests = app.port_requests();
     let fixed: Vec<u16> = requests.iter().filter_map(|r| r.fixed).collect();
     let distinct: BTreeSet<&u16> = fixed.iter().collect();
-    let spare = left.ports.iter().filter(|p| !named.contains(p)).count();
+    let spare = left.ports.iter().filter(|p| !fixed_ports.contains(p)).count();
     left.free.holds(&app.resources)
         && app.constraints.iter().all(|c| holds(c, place, placed))
         && distinct.len() == fixed.len()
@@ -138,7 +138,7 @@ proptest! {
     fn every_decision_holds_and_every_refusal_is_true(
         mut offers in prop::collection::vec(offer(), 0..6),
         apps in (random_app(0), random_app(1), random_app(2)),
-        order in prop::collection::vec(0..3usize, 0..14),
+        app_indices in prop::collection::vec(0..3usize, 0..14),
         placed in prop::collection::vec(0..6usize, 0..4),
         port_seed in any::<u64>(),
     ) {
@@ -150,7 +150,7 @@ proptest! {
         let spot = |o: &Offer| (o.hostname.clone(), o.attributes.clone());
         let earlier: Vec<TaskPlace> =
             placed.iter().filter_map(|at| offers.get(*at)).map(spot).collect();
-        let demands: Vec<Demand<'_>> = order
+        let demands: Vec<Demand<'_>> = app_indices
             .iter()
             .enumerate()
             .map(|(at, app)| Demand {
@@ -167,7 +167,7 @@ proptest! {
         prop_assert_eq!(&placement, &place(&offers, &demands, &Policy { port_seed }));
         prop_assert_eq!(placement.decisions.len() + placement.refused.len(), demands.len());
 
-        let named: Vec<u16> = demands
+        let fixed_ports: Vec<u16> = demands
             .iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
         let mut left: BTreeMap<AgentId, Remaining> = offers
             .iter()
@@ -177,27 +177,27 @@ proptest! {
             })
             .collect();
         let mut tasks = [earlier, vec![], vec![]];
-        for (demand, app) in demands.iter().zip(&order) {
+        for (demand, app) in demands.iter().zip(&app_indices) {
             let definition = &apps[*app];
             let fits = |o: &&Offer| {
-                suits(definition, &spot(o), &left[&o.agent_id], &tasks[*app], &named)
+                suits(definition, &spot(o), &left[&o.agent_id], &tasks[*app], &fixed_ports)
             };
             let decided =
                 placement.decisions.iter().find(|p| p.instance_id == demand.instance_id);
             let Some(decision) = decided else {
                 prop_assert_eq!(offers.iter().find(fits), None, "refused, yet it fits");
-                let refused = placement.refused.iter()
+                let refusal = placement.refused.iter()
                     .find(|r| r.instance_id == demand.instance_id)
                     .expect("refused");
-                prop_assert_eq!(refused.per_agent.len(), offers.len());
-                prop_assert!(refused.per_agent.iter().all(|(_, reasons)| !reasons.is_empty()));
+                prop_assert_eq!(refusal.per_agent.len(), offers.len());
+                prop_assert!(refusal.per_agent.iter().all(|(_, reasons)| !reasons.is_empty()));
                 continue;
             };
             let offer = offers.iter().find(|o| o.agent_id == decision.agent_id).expect("offered");
             prop_assert!(fits(&offer), "placed where it does not fit");
             let crowd = |o: &Offer| tasks[*app].iter().filter(|(h, _)| *h == o.hostname).count();
-            let least = offers.iter().filter(fits).map(crowd).min();
-            prop_assert_eq!(Some(crowd(offer)), least, "not spread");
+            let min = offers.iter().filter(fits).map(crowd).min();
+            prop_assert_eq!(Some(crowd(offer)), min, "not spread");
             let requests = definition.port_requests();
             prop_assert_eq!(decision.ports.len(), requests.len());
             let rest = left.get_mut(&decision.agent_id).expect("offered");
@@ -228,7 +228,7 @@ fn an_app_that_is_alone_on_its_host_can_be_replaced_there() {
     unique.instances = 2;
     bench.update(unique);
     bench.settle();
-    let refused = bench.place().refused;
-    let reasons: Vec<&str> = refused[0].per_agent[0].1.iter().map(|r| r.as_str()).collect();
+    let refusals = bench.place().refused;
+    let reasons: Vec<&str> = refusals[0].per_agent[0].1.iter().map(|r| r.as_str()).collect();
     assert_eq!(reasons, ["UnfulfilledConstraint"]);
 }

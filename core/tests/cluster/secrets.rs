@@ -53,12 +53,12 @@ fn missing(names: &[&str]) -> Vec<Reason> {
 #[test]
 fn instances_wait_for_missing_secrets() {
     let mut bench = bench();
-    let refused = bench.place().refused;
-    assert_eq!(refused[0].per_agent[0].1, missing(&["db", "registry", "tls/key"]));
+    let refusals = bench.place().refused;
+    assert_eq!(refusals[0].per_agent[0].1, missing(&["db", "registry", "tls/key"]));
     put(&mut bench, "db");
     put(&mut bench, "registry");
-    let told = forecast(&bench.state, bench.offers(), &bench.stored("/web").app);
-    assert_eq!(told.blockers[0].1, missing(&["tls/key"]));
+    let prediction = forecast(&bench.state, bench.offers(), &bench.stored("/web").app);
+    assert_eq!(prediction.blockers[0].1, missing(&["tls/key"]));
     let waiting = bench.instances("/web")[0].id.clone();
     let placed = InstancePlacement {
         instance_id: waiting,
@@ -81,10 +81,10 @@ fn an_assignment_lists_each_use_of_a_secret() {
     }
     bench.place();
     let instance = bench.instances("/web")[0];
-    let told = taskenv::assignment(&bench.stored("/web").app, instance).expect("has a task");
+    let assignment = taskenv::assignment(&bench.stored("/web").app, instance).expect("has a task");
     let secret = |source: &str, usage| TaskSecret { source: source.into(), usage, value: None };
     assert_eq!(
-        told.spec.secrets,
+        assignment.spec.secrets,
         [
             secret("db", SecretUse::Env("AGAIN".into())),
             secret("db", SecretUse::Env("DB".into())),
@@ -92,7 +92,7 @@ fn an_assignment_lists_each_use_of_a_secret() {
             secret("registry", SecretUse::PullConfig),
         ]
     );
-    assert!(!told.spec.env.iter().any(|(name, _)| name == "DB" || name == "AGAIN"));
+    assert!(!assignment.spec.env.iter().any(|(name, _)| name == "DB" || name == "AGAIN"));
     bench.must(Command::RemoveSecret { name: "db".into() });
     assert!(bench.instances("/web")[0].task.is_some(), "a running task is not affected");
 }

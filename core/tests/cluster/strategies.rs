@@ -66,9 +66,9 @@ fn run_unhealthy(bench: &mut Bench) {
 /// Counts the instances with the commands "one", "two" and "three", in any state.
 fn version_counts(bench: &Bench) -> [usize; 3] {
     let of = |cmd: &str| {
-        let named =
+        let has_command =
             |i: &&&Instance| bench.state.app_of(i).and_then(|app| app.cmd.as_deref()) == Some(cmd);
-        bench.instances("/a").iter().filter(named).count()
+        bench.instances("/a").iter().filter(has_command).count()
     };
     ["one", "two", "three"].map(of)
 }
@@ -110,19 +110,19 @@ fn canaries_wait_for_promotion() {
         (4, "1", 1, 3, 0, 0),
         (1, "1", 1, 0, 0, 0),
     ];
-    for (instances, label, canaries, beside, min_health_ppm, max_over_ppm) in rows {
+    for (instances, label, canaries, stable, min_health_ppm, max_over_ppm) in rows {
         let mut bench = running(instances);
         let mut two = version(instances, "two", &[(LABEL_CANARY, label)]);
         two.upgrade = UpgradeStrategy { min_health_ppm, max_over_ppm };
         let deployment = bench.update(two);
         run(&mut bench);
         let name = format!("{label} of {instances}, {min_health_ppm} {max_over_ppm}");
-        assert_eq!(version_counts(&bench), [beside, canaries, 0], "{name}");
+        assert_eq!(version_counts(&bench), [stable, canaries, 0], "{name}");
         assert_eq!(phase(&bench), Some(RolloutPhase::Waiting), "{name}");
         // The canary waits indefinitely.
         bench.clock += 1_000_000_000;
         run(&mut bench);
-        assert_eq!(version_counts(&bench), [beside, canaries, 0], "{name}");
+        assert_eq!(version_counts(&bench), [stable, canaries, 0], "{name}");
         bench.must(Command::Promote { id: deployment });
         run(&mut bench);
         assert_eq!(version_counts(&bench), [0, instances as usize, 0], "{name}");
@@ -186,13 +186,13 @@ fn only_waiting_rollouts_are_promoted_and_only_staged_ones_withdrawn() {
     let withdrawn = bench.roll_back(&none, RollbackReason::Withdrawn);
     assert_eq!(withdrawn, Err(Rejection::DeploymentUnknown(none)));
 
-    let plain = bench.update(version(2, "two", &[MINUTE]));
-    let not_staged = bench.roll_back(&plain, RollbackReason::Withdrawn);
-    assert_eq!(not_staged, Err(Rejection::NotStaged(plain.clone())));
-    let not_waiting = Rejection::NotWaiting { id: plain.clone(), still: vec![] };
-    assert_eq!(bench.apply(Command::Promote { id: plain.clone() }), Err(not_waiting));
+    let rolling = bench.update(version(2, "two", &[MINUTE]));
+    let not_staged = bench.roll_back(&rolling, RollbackReason::Withdrawn);
+    assert_eq!(not_staged, Err(Rejection::NotStaged(rolling.clone())));
+    let not_waiting = Rejection::NotWaiting { id: rolling.clone(), still: vec![] };
+    assert_eq!(bench.apply(Command::Promote { id: rolling.clone() }), Err(not_waiting));
     let overdue = RollbackReason::Overdue { app_id: id(), after_ms: 60_000 };
-    assert_eq!(bench.roll_back(&plain, overdue), Err(Rejection::NotOverdue(plain)));
+    assert_eq!(bench.roll_back(&rolling, overdue), Err(Rejection::NotOverdue(rolling)));
     run(&mut bench);
 
     let canary = bench.update(version(2, "three", &[CANARY]));
@@ -233,19 +233,19 @@ fn a_version_that_never_becomes_healthy_is_rolled_back() {
             "what users read"
         );
         assert_eq!(back.undoes, Some(RollbackOf { id: failed.clone(), reason: reason.clone() }));
-        let told = bench.events.iter().any(|event| {
+        let emitted = bench.events.iter().any(|event| {
             matches!(event, Event::DeploymentUndone { id, reason: r, .. }
                 if *id == failed && *r == reason)
         });
-        assert!(told, "the rollback emits an event");
+        assert!(emitted, "the rollback emits an event");
         run(&mut bench);
         assert_eq!(ids(&bench), before, "{labels:?}: the old instances were never touched");
         assert!(bench.state.deployments.is_empty());
         assert_eq!(bench.stored("/a").app.cmd.as_deref(), Some("one"));
-        let ended = bench.events.len();
+        let event_count = bench.events.len();
         bench.clock += 1_000_000;
         run(&mut bench);
-        assert_eq!(bench.events.len(), ended, "nothing follows");
+        assert_eq!(bench.events.len(), event_count, "nothing follows");
     }
 }
 
@@ -263,7 +263,7 @@ fn a_partial_rolling_update_is_rolled_back() {
     // Two old instances were stopped, and their replacements do not work.
     run_unhealthy(&mut bench);
     assert_eq!(version_counts(&bench), [2, 2, 0]);
-    let kept: Vec<InstanceId> = bench
+    let retained: Vec<InstanceId> = bench
         .instances("/a")
         .iter()
         .filter(|i| !bench.state.is_current(i))
@@ -272,7 +272,7 @@ fn a_partial_rolling_update_is_rolled_back() {
     bench.clock += 60_000;
     run(&mut bench);
     assert_eq!(version_counts(&bench), [4, 0, 0]);
-    assert!(kept.iter().all(|id| bench.state.instances.contains_key(id)));
+    assert!(retained.iter().all(|id| bench.state.instances.contains_key(id)));
 }
 
 #[test]
@@ -290,17 +290,17 @@ fn rollout_deadlines_pause_and_restart() {
     bench.clock += 10_000_000;
     bench.settle();
     assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
-    let sick =
+    let unhealthy =
         bench.instances("/a").iter().find(|i| bench.state.is_current(i)).map(|i| i.id.clone());
-    let sick = sick.expect("a canary");
-    bench.report(&sick, TaskState::Running, Some(false));
+    let unhealthy = unhealthy.expect("a canary");
+    bench.report(&unhealthy, TaskState::Running, Some(false));
     bench.settle();
     assert_eq!(phase(&bench), Some(RolloutPhase::Trying));
     bench.clock += 59_999;
-    bench.report(&sick, TaskState::Running, Some(true));
+    bench.report(&unhealthy, TaskState::Running, Some(true));
     bench.settle();
     assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
-    bench.report(&sick, TaskState::Running, Some(false));
+    bench.report(&unhealthy, TaskState::Running, Some(false));
     bench.settle();
     bench.clock += 60_000;
     bench.settle();
@@ -360,10 +360,10 @@ fn a_rollout_locks_its_app_and_force_starts_from_the_stable_version() {
         let fresh = if label == CANARY { 1 } else { 4 };
         let mut bench = running(4);
         let before = ids(&bench);
-        let trial = bench.update(version(4, "two", &[label]));
+        let rollout = bench.update(version(4, "two", &[label]));
         run(&mut bench);
         let other = AppChange::Update(version(4, "three", &[label]));
-        let locked = Err(Rejection::Locked(vec![trial.clone()]));
+        let locked = Err(Rejection::Locked(vec![rollout.clone()]));
         assert_eq!(bench.change(vec![other], false), locked);
         assert_eq!(bench.change(vec![AppChange::Remove(id())], false), locked);
         let scaled = AppChange::Update(version(6, "two", &[label]));
@@ -405,12 +405,12 @@ fn a_rollout_ends_with_its_deployment_or_its_app() {
     for label in [CANARY, BLUE_GREEN] {
         // Cancelled with force: running instances stay, up to the count.
         let mut bench = running(4);
-        let trial = bench.update(version(4, "two", &[label]));
+        let rollout = bench.update(version(4, "two", &[label]));
         run(&mut bench);
-        bench.must(Command::CancelDeployment { id: trial });
+        bench.must(Command::CancelDeployment { id: rollout });
         run(&mut bench);
-        let kept = if label == CANARY { [3, 1, 0] } else { [0, 4, 0] };
-        assert_eq!(version_counts(&bench), kept, "{label:?}");
+        let expected = if label == CANARY { [3, 1, 0] } else { [0, 4, 0] };
+        assert_eq!(version_counts(&bench), expected, "{label:?}");
         // The next change finishes it.
         bench.update(version(3, "two", &[label]));
         run(&mut bench);
@@ -419,9 +419,9 @@ fn a_rollout_ends_with_its_deployment_or_its_app() {
         // Rolled back like any other deployment.
         let mut bench = running(4);
         let before = ids(&bench);
-        let trial = bench.update(version(4, "two", &[label]));
+        let rollout = bench.update(version(4, "two", &[label]));
         run(&mut bench);
-        bench.roll_back(&trial, RollbackReason::Requested).expect("rolls back");
+        bench.roll_back(&rollout, RollbackReason::Requested).expect("rolls back");
         run(&mut bench);
         assert_eq!(ids(&bench), before);
 
@@ -474,34 +474,34 @@ fn the_stable_version_is_maintained_during_a_rollout() {
     let under_way = deployment(&bench);
     bench.must(Command::Promote { id: under_way });
     assert_eq!(bench.must(add("y")), []);
-    let elsewhere = Command::AddStable { app_id: AppId::new("/b"), ids: vec![] };
-    assert_eq!(bench.apply(elsewhere), Err(Rejection::AppUnknown(AppId::new("/b"))));
+    let unknown_app = Command::AddStable { app_id: AppId::new("/b"), ids: vec![] };
+    assert_eq!(bench.apply(unknown_app), Err(Rejection::AppUnknown(AppId::new("/b"))));
 }
 
 /// Each dependency layer has its own rollout, which begins when its step is reached.
 #[test]
 fn dependency_layers_roll_out_in_order() {
     let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
-    let named = |id: &str, cmd: &str, needs: &[&str]| {
+    let make_app = |id: &str, cmd: &str, needs: &[&str]| {
         let mut app = version(2, cmd, &[CANARY, MINUTE]);
         app.id = AppId::new(id);
         app.dependencies = needs.iter().map(|id| AppId::new(*id)).collect();
         app
     };
-    let both = |cmd: &str| vec![named("/a", cmd, &[]), named("/b", cmd, &["/a"])];
+    let both = |cmd: &str| vec![make_app("/a", cmd, &[]), make_app("/b", cmd, &["/a"])];
     let create = both("one").into_iter().map(AppChange::Create).collect();
     bench.change(create, false).expect("creates");
     bench.finish();
     let update = both("two").into_iter().map(AppChange::Update).collect();
-    let trial = bench.change(update, false).expect("updates");
+    let deployment_id = bench.change(update, false).expect("updates");
     let phases = |bench: &Bench| {
-        let rollouts = bench.state.deployments[&trial].rollouts.values();
+        let rollouts = bench.state.deployments[&deployment_id].rollouts.values();
         rollouts.map(|r| (r.phase, r.deadline.is_some())).collect::<Vec<_>>()
     };
     assert_eq!(phases(&bench), [(RolloutPhase::Trying, true), (RolloutPhase::Pending, false)]);
     run(&mut bench);
     bench.clock += 10_000_000;
-    bench.must(Command::Promote { id: trial.clone() });
+    bench.must(Command::Promote { id: deployment_id.clone() });
     run(&mut bench);
     assert_eq!(phases(&bench), [(RolloutPhase::Proven, false), (RolloutPhase::Waiting, false)]);
     // Withdrawing the second layer also rolls back the first, because both are one deployment.
@@ -539,9 +539,9 @@ fn the_rollback_target_survives_any_number_of_rollouts() {
     let mut bench = running(1);
     // With no over-capacity allowed, no old instance runs during the rollouts.
     for number in 0..APP_VERSIONS_MAX + 5 {
-        let mut trial = version(1, &format!("trial {number}"), &[(LABEL_CANARY, "100%")]);
-        trial.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
-        force(&mut bench, trial);
+        let mut canary = version(1, &format!("trial {number}"), &[(LABEL_CANARY, "100%")]);
+        canary.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
+        force(&mut bench, canary);
         run(&mut bench);
     }
     assert_eq!(version_counts(&bench), [0, 0, 0]);

@@ -90,9 +90,9 @@ fn a_task_is_replaced_and_expunged_according_to_its_strategy() {
             assert_eq!(next, None);
             continue;
         };
-        let moments = [since + inactive_ms, since + expunge_ms];
-        let gone = !expected.contains(&"n2");
-        let coming = moments.into_iter().find(|at| *at > bench.clock).filter(|_| !gone);
+        let deadlines = [since + inactive_ms, since + expunge_ms];
+        let expunged = !expected.contains(&"n2");
+        let coming = deadlines.into_iter().find(|at| *at > bench.clock).filter(|_| !expunged);
         assert_eq!(next, coming.map(Time), "{strategy:?} after {seconds} s");
     }
 }
@@ -107,11 +107,11 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
         bench.create(App { unreachable, kill_selection: selection, ..app("/a", 2) });
         bench.finish();
         reachable(&mut bench, "n2", false);
-        let shown = |bench: &Bench| {
+        let reported_state = |bench: &Bench| {
             let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
             tasks.filter(|t| t.host == "n2").map(|t| bench.state.state_name(t)).next()
         };
-        assert_eq!(shown(&bench), Some(TASK_UNREACHABLE));
+        assert_eq!(reported_state(&bench), Some(TASK_UNREACHABLE));
         assert_eq!(bench.state.counts(&AppId::new("/a")).running, 1);
         bench.clock += 5 * SECOND;
         run(&mut bench);
@@ -175,12 +175,12 @@ fn a_singleton_is_not_replaced_while_it_may_be_running() {
         let mut bench = Bench::with(two());
         bench.create(single(strategy));
         bench.finish();
-        let here = hosts(&bench).remove(0);
-        reachable(&mut bench, &here, false);
+        let original_host = hosts(&bench).remove(0);
+        reachable(&mut bench, &original_host, false);
         bench.clock += seconds * SECOND;
         run(&mut bench);
-        let elsewhere = hosts(&bench).iter().filter(|host| **host != here).count();
-        assert_eq!((hosts(&bench).len(), elsewhere), (1, moved), "{strategy:?} {seconds}");
+        let on_other_hosts = hosts(&bench).iter().filter(|host| **host != original_host).count();
+        assert_eq!((hosts(&bench).len(), on_other_hosts), (1, moved), "{strategy:?} {seconds}");
     }
 }
 

@@ -47,32 +47,32 @@ struct Timeouts {
 
 impl Forwarder {
     /// Excludes the gateway's own addresses from the upstream servers.
-    pub fn set_own_addresses(&self, own: Vec<IpAddr>) {
-        *self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner) = own;
+    pub fn set_own_addresses(&self, addresses: Vec<IpAddr>) {
+        *self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
     /// Returns the response of the first server that can answer the query.
-    pub async fn forward(&self, query: &Query, question: &[u8], stream: bool) -> Option<Vec<u8>> {
+    pub async fn forward(&self, query: &Query, request: &[u8], stream: bool) -> Option<Vec<u8>> {
         let name = query.name().to_ascii().to_ascii_lowercase();
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
-            return multicast(query, question).await;
+            return multicast(query, request).await;
         }
-        let own = self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let servers = self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own);
+        let own_addresses = self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let servers = self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own_addresses);
         let mut poor = None;
         for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
-            let asked = async {
+            let exchange = async {
                 match stream {
-                    true => over_tcp(server, question).await,
-                    false => over_udp(server, question).await,
+                    true => over_tcp(server, request).await,
+                    false => over_udp(server, request).await,
                 }
             };
-            let answered = timeout(UPSTREAM_TIMEOUT, asked).await;
-            self.record_result(server, answered.is_ok());
-            match answered {
+            let result = timeout(UPSTREAM_TIMEOUT, exchange).await;
+            self.record_result(server, result.is_ok());
+            match result {
                 // Another server may be able to answer.
-                Ok(Ok(answer)) if is_server_failure(&answer) => poor = poor.or(Some(answer)),
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(response)) if is_server_failure(&response) => poor = poor.or(Some(response)),
+                Ok(Ok(response)) => return Some(response),
                 // The server is unreachable, refused the connection or timed out.
                 Ok(Err(_)) | Err(_) => {}
             }
@@ -88,24 +88,24 @@ impl Forwarder {
         misses.get(&server).is_some_and(silent)
     }
 
-    fn record_result(&self, server: SocketAddr, answered: bool) {
+    fn record_result(&self, server: SocketAddr, responded: bool) {
         let mut misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
-        match answered {
+        match responded {
             true => drop(misses.remove(&server)),
             false => {
-                let known =
+                let entry =
                     misses.entry(server).or_insert(Timeouts { count: 0, last: Instant::now() });
-                *known = Timeouts { count: known.count + 1, last: Instant::now() };
+                *entry = Timeouts { count: entry.count + 1, last: Instant::now() };
             }
         }
     }
 }
 
 /// Returns whether the response is SERVFAIL or REFUSED.
-fn is_server_failure(answer: &[u8]) -> bool {
+fn is_server_failure(response: &[u8]) -> bool {
     const SERVFAIL: u8 = 2;
     const REFUSED: u8 = 5;
-    answer.get(3).is_some_and(|flags| [SERVFAIL, REFUSED].contains(&(flags & 0xf)))
+    response.get(3).is_some_and(|flags| [SERVFAIL, REFUSED].contains(&(flags & 0xf)))
 }
 
 /// Returns the wildcard address with an ephemeral port, in the server's address family.
@@ -116,68 +116,68 @@ fn wildcard_address(server: IpAddr) -> SocketAddr {
     }
 }
 
-async fn over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
+async fn over_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(wildcard_address(server.ip())).await?;
     // A connected socket receives only this server's responses, and its ICMP errors.
     socket.connect(server).await?;
-    let (asked, id) = with_random_id(question);
-    socket.send(&asked).await?;
+    let (packet, id) = with_random_id(request);
+    socket.send(&packet).await?;
     let mut bytes = vec![0; RESPONSE_BYTES_MAX];
     loop {
         let Ok(received) = timeout(RETRANSMIT_DELAY, socket.recv(&mut bytes)).await else {
-            socket.send(&asked).await?;
+            socket.send(&packet).await?;
             continue;
         };
         let count = received?;
         if bytes[..count].starts_with(&id) {
-            return Ok(with_client_id(question, &bytes[..count]));
+            return Ok(with_client_id(request, &bytes[..count]));
         }
     }
 }
 
-async fn over_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
+async fn over_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(question.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], question].concat()).await?;
-    let mut answer = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut answer).await?;
-    Ok(answer)
+    let length = u16::try_from(request.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], request].concat()).await?;
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    Ok(response)
 }
 
 /// Gives the query a random ID to prevent spoofing. Returns the new query and the ID.
-fn with_random_id(question: &[u8]) -> (Vec<u8>, [u8; 2]) {
+fn with_random_id(request: &[u8]) -> (Vec<u8>, [u8; 2]) {
     let id: [u8; 2] = rand::random();
-    ([&id, question.get(2..).unwrap_or_default()].concat(), id)
+    ([&id, request.get(2..).unwrap_or_default()].concat(), id)
 }
 
 /// Returns the response with the ID of the client's query.
-fn with_client_id(question: &[u8], answer: &[u8]) -> Vec<u8> {
-    [question.get(..2).unwrap_or_default(), answer.get(2..).unwrap_or_default()].concat()
+fn with_client_id(request: &[u8], response: &[u8]) -> Vec<u8> {
+    [request.get(..2).unwrap_or_default(), response.get(2..).unwrap_or_default()].concat()
 }
 
 /// Sends the query to all local networks and returns the first response. No response means
 /// NXDOMAIN, except for AAAA queries: many hosts have no IPv6 address and stay silent.
-async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
-    let (asked, id) = with_random_id(question);
+async fn multicast(query: &Query, request: &[u8]) -> Option<Vec<u8>> {
+    let (packet, id) = with_random_id(request);
     let mut sockets = Vec::new();
-    for own in multicast_interfaces() {
-        let Ok(socket) = UdpSocket::bind((own, 0)).await else { continue };
-        let ready = SockRef::from(&socket).set_multicast_if_v4(&own);
-        if ready.is_ok() && socket.send_to(&asked, MULTICAST).await.is_ok() {
+    for local_ip in multicast_interfaces() {
+        let Ok(socket) = UdpSocket::bind((local_ip, 0)).await else { continue };
+        let ready = SockRef::from(&socket).set_multicast_if_v4(&local_ip);
+        if ready.is_ok() && socket.send_to(&packet, MULTICAST).await.is_ok() {
             sockets.push(socket);
         }
     }
     let first = async {
-        let answers = sockets.iter().map(|socket| Box::pin(receive_response(socket, id)));
+        let responses = sockets.iter().map(|socket| Box::pin(receive_response(socket, id)));
         match sockets.is_empty() {
             true => None,
-            false => Some(first_of(answers.collect()).await),
+            false => Some(first_of(responses.collect()).await),
         }
     };
     match timeout(MULTICAST_TIMEOUT, first).await {
-        Ok(Some(answer)) => Some(with_client_id(question, &answer)),
+        Ok(Some(response)) => Some(with_client_id(request, &response)),
         _ => {
-            let mut nothing = super::zone::empty_response(&Message::from_vec(question).ok()?);
+            let mut nothing = super::zone::empty_response(&Message::from_vec(request).ok()?);
             if query.query_type() != RecordType::AAAA {
                 nothing.metadata.response_code = ResponseCode::NXDomain;
             }
@@ -216,13 +216,13 @@ fn multicast_interfaces() -> Vec<Ipv4Addr> {
     let all = getifaddrs().into_iter().flatten();
     let usable = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_MULTICAST;
     let containers = ["bramble", "veth", "docker", "br-"];
-    let all = all.filter(|own| {
-        own.flags.contains(usable) && !own.flags.contains(InterfaceFlags::IFF_LOOPBACK)
+    let all = all.filter(|interface| {
+        interface.flags.contains(usable) && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK)
     });
-    let all = all.filter(|own| !containers.iter().any(|name| own.interface_name.starts_with(name)));
-    let first = all.filter_map(|own| {
-        let ip = own.address?.as_sockaddr_in()?.ip();
-        seen.insert(own.interface_name).then_some(ip)
+    let all = all.filter(|interface| !containers.iter().any(|name| interface.interface_name.starts_with(name)));
+    let first = all.filter_map(|interface| {
+        let ip = interface.address?.as_sockaddr_in()?.ip();
+        seen.insert(interface.interface_name).then_some(ip)
     });
     first.collect()
 }
@@ -238,7 +238,7 @@ mod tests {
     async fn responses_carry_the_query_id_of_the_client() {
         let server = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = server.local_addr().expect("bound");
-        let answering = async {
+        let respond = async {
             let mut bytes = [0; 100];
             let (count, client) = server.recv_from(&mut bytes).await.expect("a question");
             assert_eq!(&bytes[2..count], b"question");
@@ -248,34 +248,34 @@ mod tests {
                 server.send_to(&[id, b"answer"].concat(), client).await.expect("sent");
             }
         };
-        let (answer, ()) = tokio::join!(over_udp(address, QUESTION), answering);
-        assert_eq!(answer.expect("an answer"), b"\x12\x34answer");
+        let (response, ()) = tokio::join!(over_udp(address, QUESTION), respond);
+        assert_eq!(response.expect("an answer"), b"\x12\x34answer");
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
-        let answering = async {
+        let respond = async {
             let (mut stream, _) = listener.accept().await.expect("a client");
-            let mut question = vec![0; stream.read_u16().await.expect("a length").into()];
-            stream.read_exact(&mut question).await.expect("a question");
-            assert_eq!(question, QUESTION);
+            let mut request = vec![0; stream.read_u16().await.expect("a length").into()];
+            stream.read_exact(&mut request).await.expect("a question");
+            assert_eq!(request, QUESTION);
             stream.write_all(b"\0\x03yes").await.expect("sent");
         };
-        let (answer, ()) = tokio::join!(over_tcp(address, QUESTION), answering);
-        assert_eq!(answer.expect("an answer"), b"yes");
+        let (response, ()) = tokio::join!(over_tcp(address, QUESTION), respond);
+        assert_eq!(response.expect("an answer"), b"yes");
     }
 
     #[tokio::test]
     async fn a_lost_query_is_retransmitted_and_one_timeout_is_tolerated() {
         let server = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = server.local_addr().expect("bound");
-        let answering = async {
+        let respond = async {
             let mut bytes = [0; 100];
             server.recv_from(&mut bytes).await.expect("a question that is lost");
             let (_, client) = server.recv_from(&mut bytes).await.expect("the same again");
             server.send_to(&[&bytes[..2], b"answer"].concat(), client).await.expect("sent");
         };
-        let (answer, ()) = tokio::join!(over_udp(address, QUESTION), answering);
-        assert_eq!(answer.expect("an answer"), b"\x12\x34answer");
+        let (response, ()) = tokio::join!(over_udp(address, QUESTION), respond);
+        assert_eq!(response.expect("an answer"), b"\x12\x34answer");
 
         let forwarder = Forwarder::default();
         for _ in 1..TIMEOUTS_MAX {
@@ -292,9 +292,9 @@ mod tests {
     async fn a_closed_port_fails_immediately() {
         // A connected socket reserves the port, and the kernel refuses all other senders.
         let reserved = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
-        let gone = reserved.local_addr().expect("bound");
-        reserved.connect(gone).await.expect("connects");
-        let asked = timeout(UPSTREAM_TIMEOUT, over_udp(gone, QUESTION)).await;
-        assert!(asked.expect("in time").is_err());
+        let closed_address = reserved.local_addr().expect("bound");
+        reserved.connect(closed_address).await.expect("connects");
+        let result = timeout(UPSTREAM_TIMEOUT, over_udp(closed_address, QUESTION)).await;
+        assert!(result.expect("in time").is_err());
     }
 }

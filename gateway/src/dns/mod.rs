@@ -83,26 +83,26 @@ impl Dns {
     }
 
     /// Waits for in-flight queries to complete, up to the given timeout.
-    pub async fn drain(&self, most: Duration) {
-        let _ = timeout(most, self.queries.acquire_many(QUERIES_MAX as u32)).await;
+    pub async fn drain(&self, max_wait: Duration) {
+        let _ = timeout(max_wait, self.queries.acquire_many(QUERIES_MAX as u32)).await;
     }
 
     /// Returns the response to a message, or `None` if the message should be ignored.
-    async fn respond(&self, bytes: &[u8], way: QueryContext) -> Option<Vec<u8>> {
-        let question = match Message::from_vec(bytes) {
-            Ok(question) => question,
+    async fn respond(&self, bytes: &[u8], context: QueryContext) -> Option<Vec<u8>> {
+        let request = match Message::from_vec(bytes) {
+            Ok(request) => request,
             Err(_) => return malformed(bytes),
         };
-        if question.metadata.message_type != MessageType::Query {
+        if request.metadata.message_type != MessageType::Query {
             return None;
         }
         let refuse = |code| {
-            let mut answer = zone::empty_response(&question);
-            answer.metadata.response_code = code;
-            answer.to_vec().ok()
+            let mut response = zone::empty_response(&request);
+            response.metadata.response_code = code;
+            response.to_vec().ok()
         };
-        let [query] = &question.queries[..] else { return refuse(ResponseCode::FormErr) };
-        if question.metadata.op_code != OpCode::Query {
+        let [query] = &request.queries[..] else { return refuse(ResponseCode::FormErr) };
+        if request.metadata.op_code != OpCode::Query {
             return refuse(ResponseCode::NotImp);
         }
         if query.query_class() != DNSClass::IN {
@@ -111,30 +111,30 @@ impl Dns {
         let (names, name) = (self.names(), query.name().to_ascii());
         if DnsRecords::is_ours(&name) || names.is_vip(&name) {
             return encode_or_truncate(
-                &zone::authoritative_response(&names, &question, way.local_ip),
-                &question,
-                way.tcp,
+                &zone::authoritative_response(&names, &request, context.local_ip),
+                &request,
+                context.tcp,
             );
         }
-        if !way.recursive {
+        if !context.recursive {
             return refuse(ResponseCode::Refused);
         }
-        let answer = match self.forwarded.try_acquire() {
-            Ok(_turn) => self.forwarder.forward(query, bytes, way.tcp).await,
+        let response = match self.forwarded.try_acquire() {
+            Ok(_permit) => self.forwarder.forward(query, bytes, context.tcp).await,
             Err(_) => None,
         };
-        answer.or_else(|| refuse(ResponseCode::ServFail))
+        response.or_else(|| refuse(ResponseCode::ServFail))
     }
 }
 
 /// Encodes a response. If it exceeds the client's UDP size limit, it is truncated so that the
 /// client retries over TCP.
-fn encode_or_truncate(answer: &Message, question: &Message, stream: bool) -> Option<Vec<u8>> {
-    let bytes = answer.to_vec().ok()?;
-    let most = question.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
-    match stream || bytes.len() <= most.max(PLAIN_BYTES_MAX) {
+fn encode_or_truncate(response: &Message, request: &Message, stream: bool) -> Option<Vec<u8>> {
+    let bytes = response.to_vec().ok()?;
+    let max_bytes = request.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
+    match stream || bytes.len() <= max_bytes.max(PLAIN_BYTES_MAX) {
         true => Some(bytes),
-        false => answer.truncate().to_vec().ok(),
+        false => response.truncate().to_vec().ok(),
     }
 }
 
@@ -168,17 +168,17 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
             }
         };
         let Some(all) = allows_recursion(at, client.ip()) else { continue };
-        let Ok(turn) = dns.queries.clone().try_acquire_owned() else { continue };
-        let (dns, socket, question) = (dns.clone(), socket.clone(), bytes[..count].to_vec());
+        let Ok(permit) = dns.queries.clone().try_acquire_owned() else { continue };
+        let (dns, socket, request) = (dns.clone(), socket.clone(), bytes[..count].to_vec());
         tokio::spawn(async move {
-            if let Some(answer) = dns
-                .respond(&question, QueryContext { recursive: all, tcp: false, local_ip: at.ip })
+            if let Some(response) = dns
+                .respond(&request, QueryContext { recursive: all, tcp: false, local_ip: at.ip })
                 .await
             {
                 // Send errors are ignored because the client may have gone.
-                let _ = socket.send_to(&answer, client).await;
+                let _ = socket.send_to(&response, client).await;
             }
-            drop(turn);
+            drop(permit);
         });
     }
 }
@@ -186,12 +186,12 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
 /// Serves DNS over TCP.
 pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: DnsListener) {
     loop {
-        let Ok(turn) = dns.connections.clone().acquire_owned().await else { return };
+        let Ok(permit) = dns.connections.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, client)) => {
                 if let Some(all) = allows_recursion(at, client.ip()) {
-                    let way = QueryContext { recursive: all, tcp: true, local_ip: at.ip };
-                    tokio::spawn(serve_connection(dns.clone(), stream, way, turn));
+                    let context = QueryContext { recursive: all, tcp: true, local_ip: at.ip };
+                    tokio::spawn(serve_connection(dns.clone(), stream, context, permit));
                 }
             }
             Err(_) => tokio::time::sleep(ERROR_RETRY_DELAY).await,
@@ -203,21 +203,21 @@ pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: DnsListener) {
 async fn serve_connection(
     dns: Arc<Dns>,
     mut stream: TcpStream,
-    way: QueryContext,
-    _turn: OwnedSemaphorePermit,
+    context: QueryContext,
+    _permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     loop {
-        let question = timeout(CLIENT_TIMEOUT, async {
-            let mut question = vec![0; stream.read_u16().await?.into()];
-            stream.read_exact(&mut question).await?;
-            Ok::<_, io::Error>(question)
+        let request = timeout(CLIENT_TIMEOUT, async {
+            let mut request = vec![0; stream.read_u16().await?.into()];
+            stream.read_exact(&mut request).await?;
+            Ok::<_, io::Error>(request)
         });
-        let question = question.await??;
-        let _turn = dns.queries.clone().acquire_owned().await;
-        let Some(answer) = dns.respond(&question, way).await else { return Ok(()) };
-        let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
-        let answer = [&length.to_be_bytes()[..], &answer].concat();
-        timeout(CLIENT_TIMEOUT, stream.write_all(&answer)).await??;
+        let request = request.await??;
+        let _permit = dns.queries.clone().acquire_owned().await;
+        let Some(response) = dns.respond(&request, context).await else { return Ok(()) };
+        let length = u16::try_from(response.len()).map_err(io::Error::other)?;
+        let response = [&length.to_be_bytes()[..], &response].concat();
+        timeout(CLIENT_TIMEOUT, stream.write_all(&response)).await??;
     }
 }
 
@@ -225,9 +225,9 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let way = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
-    let answer = runtime.block_on(Dns::default().respond(bytes, way));
-    assert!(answer.is_none_or(|answer| answer.len() <= QUERY_BYTES_MAX));
+    let context = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
+    let response = runtime.block_on(Dns::default().respond(bytes, context));
+    assert!(response.is_none_or(|response| response.len() <= QUERY_BYTES_MAX));
 }
 
 #[cfg(test)]

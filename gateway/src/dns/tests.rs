@@ -27,21 +27,21 @@ fn dns(tasks: u8) -> Dns {
 }
 
 fn dns_query(name: &str, kind: RecordType) -> Message {
-    let mut question = Message::query();
-    question.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
-    question
+    let mut request = Message::query();
+    request.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
+    request
 }
 
-async fn send_query(dns: &Dns, question: &Message, stream: bool) -> Message {
-    let answer = dns
+async fn send_query(dns: &Dns, request: &Message, stream: bool) -> Message {
+    let response = dns
         .respond(
-            &question.to_vec().expect("encodes"),
+            &request.to_vec().expect("encodes"),
             QueryContext { recursive: false, tcp: stream, local_ip: AT },
         )
         .await;
-    let answer = Message::from_vec(&answer.expect("an answer")).expect("decodes");
-    assert_eq!((answer.metadata.id, &answer.queries), (question.metadata.id, &question.queries));
-    answer
+    let response = Message::from_vec(&response.expect("an answer")).expect("decodes");
+    assert_eq!((response.metadata.id, &response.queries), (request.metadata.id, &request.queries));
+    response
 }
 
 #[tokio::test]
@@ -61,34 +61,34 @@ async fn only_cluster_names_are_resolved_for_any_client() {
         ("mesos.example.org.", A, Refused, 0, 0),
     ];
     for (name, kind, code, answers, more) in rows {
-        let answer = send_query(&dns, &dns_query(name, kind), false).await;
-        assert_eq!(answer.metadata.response_code, code, "{name} {kind}");
+        let response = send_query(&dns, &dns_query(name, kind), false).await;
+        assert_eq!(response.metadata.response_code, code, "{name} {kind}");
         assert_eq!(
-            (answer.answers.len(), answer.additionals.len()),
+            (response.answers.len(), response.additionals.len()),
             (answers, more),
             "{name} {kind}"
         );
         // An empty response has an authority record that sets the negative caching time.
         let ours = code != Refused;
-        assert_eq!(answer.authorities.len(), usize::from(ours && answers == 0), "{name} {kind}");
+        assert_eq!(response.authorities.len(), usize::from(ours && answers == 0), "{name} {kind}");
     }
 }
 
 #[tokio::test]
 async fn oversized_udp_responses_are_truncated() {
     let dns = dns(100);
-    let plain = dns_query("web.marathon.mesos.", RecordType::A);
-    let mut large = plain.clone();
+    let without_edns = dns_query("web.marathon.mesos.", RecordType::A);
+    let mut large = without_edns.clone();
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     large.set_edns(edns);
-    for (question, stream, whole) in
-        [(&plain, false, false), (&plain, true, true), (&large, false, true)]
+    for (request, stream, complete) in
+        [(&without_edns, false, false), (&without_edns, true, true), (&large, false, true)]
     {
-        let answer = send_query(&dns, question, stream).await;
-        assert_eq!(answer.metadata.truncation, !whole);
-        assert_eq!(answer.answers.len(), if whole { 100 } else { 0 });
-        assert_eq!(answer.edns.is_some(), question.edns.is_some());
+        let response = send_query(&dns, request, stream).await;
+        assert_eq!(response.metadata.truncation, !complete);
+        assert_eq!(response.answers.len(), if complete { 100 } else { 0 });
+        assert_eq!(response.edns.is_some(), request.edns.is_some());
     }
 }
 
@@ -101,10 +101,10 @@ async fn invalid_queries_get_an_error_or_no_response() {
     let mut notify = dns_query("web.marathon.mesos.", RecordType::A);
     notify.metadata.op_code = OpCode::Notify;
     assert_eq!(send_query(&dns, &notify, false).await.metadata.response_code, ResponseCode::NotImp);
-    let answer = dns_query("web.marathon.mesos.", RecordType::A).into_response();
+    let response = dns_query("web.marathon.mesos.", RecordType::A).into_response();
     assert_eq!(
         dns.respond(
-            &answer.to_vec().expect("encodes"),
+            &response.to_vec().expect("encodes"),
             QueryContext { recursive: true, tcp: false, local_ip: AT }
         )
         .await,
@@ -133,15 +133,15 @@ fn external_names_are_not_resolved_for_other_hosts() {
 proptest! {
     /// Arbitrary input gets a response of bounded size, or none.
     #[test]
-    fn any_bytes_are_borne(bytes in proptest::collection::vec(any::<u8>(), 0..600), kept in 0..60_usize) {
+    fn any_bytes_are_borne(bytes in proptest::collection::vec(any::<u8>(), 0..600), prefix_len in 0..60_usize) {
         let dns = dns(1);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         // Also try a valid query with a corrupted end.
         let good = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
-        let damaged = [&good[..kept.min(good.len())], &bytes].concat();
+        let damaged = [&good[..prefix_len.min(good.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {
-            let answer = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: AT }));
-            prop_assert!(answer.is_none_or(|answer| answer.len() <= PLAIN_BYTES_MAX.max(4096)));
+            let response = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: AT }));
+            prop_assert!(response.is_none_or(|response| response.len() <= PLAIN_BYTES_MAX.max(4096)));
         }
     }
 }

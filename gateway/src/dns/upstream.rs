@@ -30,14 +30,14 @@ impl Default for Upstream {
 }
 
 impl Upstream {
-    /// Returns the servers to query, in order, excluding the `own` addresses.
-    pub fn servers(&mut self, own: &[IpAddr]) -> Vec<SocketAddr> {
+    /// Returns the servers to query, in order, excluding the `own_addresses` addresses.
+    pub fn servers(&mut self, own_addresses: &[IpAddr]) -> Vec<SocketAddr> {
         let changed = fs::metadata(&self.file).and_then(|file| file.modified()).ok();
         if changed.is_none() || changed != self.changed {
             self.servers = parse(&fs::read_to_string(&self.file).unwrap_or_default());
             self.changed = changed;
         }
-        let others = self.servers.iter().filter(|server| !own.contains(&server.ip()));
+        let others = self.servers.iter().filter(|server| !own_addresses.contains(&server.ip()));
         let others: Vec<SocketAddr> = others.copied().collect();
         if others.is_empty() { FALLBACK.to_vec() } else { others }
     }
@@ -45,8 +45,8 @@ impl Upstream {
 
 fn parse(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        let server = (words.next() == Some("nameserver")).then(|| words.next()).flatten()?;
+        let mut fields = line.split_whitespace();
+        let server = (fields.next() == Some("nameserver")).then(|| fields.next()).flatten()?;
         match server.split_once('%') {
             None => Some(SocketAddr::new(server.parse().ok()?, DNS_PORT)),
             // A link-local address with a zone.
@@ -72,12 +72,12 @@ mod tests {
         let text = "# by hand\nsearch lan\nnameserver 127.0.0.1\n nameserver fd00::1 # two\n\
             nameserver x\nnameserver fe80::1%lo\n";
         fs::write(&file, text).expect("it is written");
-        let own = ["127.0.0.1", "fd00::1", "fe80::1"].map(|ip| ip.parse().expect("an address"));
-        let mut seen = |own: &[IpAddr]| -> Vec<String> {
-            upstream.servers(own).iter().map(ToString::to_string).collect()
+        let own_addresses = ["127.0.0.1", "fd00::1", "fe80::1"].map(|ip| ip.parse().expect("an address"));
+        let mut servers = |own_addresses: &[IpAddr]| -> Vec<String> {
+            upstream.servers(own_addresses).iter().map(ToString::to_string).collect()
         };
-        assert_eq!(seen(&[]), ["127.0.0.1:53", "[fd00::1]:53", "[fe80::1%1]:53"]);
-        assert_eq!(seen(&own[..1]), ["[fd00::1]:53", "[fe80::1%1]:53"]);
-        assert_eq!(upstream.servers(&own), FALLBACK);
+        assert_eq!(servers(&[]), ["127.0.0.1:53", "[fd00::1]:53", "[fe80::1%1]:53"]);
+        assert_eq!(servers(&own_addresses[..1]), ["[fd00::1]:53", "[fe80::1%1]:53"]);
+        assert_eq!(upstream.servers(&own_addresses), FALLBACK);
     }
 }

@@ -13,28 +13,28 @@ const TTL: u32 = 5;
 const PAYLOAD_BYTES: u16 = 1232;
 
 /// Returns an empty response to a query.
-pub(super) fn empty_response(question: &Message) -> Message {
-    let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
-    answer.metadata = Metadata::response_from_request(&question.metadata);
-    answer.metadata.recursion_available = true;
-    answer.queries.clone_from(&question.queries);
-    if question.edns.is_some() {
+pub(super) fn empty_response(request: &Message) -> Message {
+    let mut response = Message::response(request.metadata.id, request.metadata.op_code);
+    response.metadata = Metadata::response_from_request(&request.metadata);
+    response.metadata.recursion_available = true;
+    response.queries.clone_from(&request.queries);
+    if request.edns.is_some() {
         let mut edns = Edns::new();
         edns.set_max_payload(PAYLOAD_BYTES);
-        answer.set_edns(edns);
+        response.set_edns(edns);
     }
-    answer
+    response
 }
 
 /// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
 pub(super) fn authoritative_response(
     names: &DnsRecords,
-    question: &Message,
+    request: &Message,
     at: IpAddr,
 ) -> Message {
-    let mut answer = empty_response(question);
-    answer.metadata.authoritative = true;
-    let Some(query) = question.queries.first() else { return answer };
+    let mut response = empty_response(request);
+    response.metadata.authoritative = true;
+    let Some(query) = request.queries.first() else { return response };
     let name = query.name().to_ascii();
     let (mut addresses, mut targets) = match names.is_vip(&name) {
         // Every node serves a VIP, so return this node's address.
@@ -43,32 +43,32 @@ pub(super) fn authoritative_response(
     };
     // On a host without a network, tasks are registered with a loopback address. Containers reach
     // them at this gateway's address instead.
-    let near = |ip: &mut IpAddr| *ip = if ip.is_loopback() { at } else { *ip };
-    addresses.iter_mut().flatten().for_each(near);
-    targets.iter_mut().flatten().for_each(|target| near(&mut target.ip));
-    let known = addresses.is_some() || targets.is_some();
-    answer.answers = addresses.map(|all| address_records(query, all)).unwrap_or_default();
+    let replace_loopback = |ip: &mut IpAddr| *ip = if ip.is_loopback() { at } else { *ip };
+    addresses.iter_mut().flatten().for_each(replace_loopback);
+    targets.iter_mut().flatten().for_each(|target| replace_loopback(&mut target.ip));
+    let name_exists = addresses.is_some() || targets.is_some();
+    response.answers = addresses.map(|all| address_records(query, all)).unwrap_or_default();
     if let Some(targets) = targets {
         let (services, more) = srv_records(query, &targets);
-        answer.answers.extend(services);
-        answer.additionals = more;
+        response.answers.extend(services);
+        response.additionals = more;
     }
     // Shuffle to balance clients that only try the first record.
-    answer.answers.shuffle(&mut rand::rng());
-    if !known {
-        answer.metadata.response_code = ResponseCode::NXDomain;
+    response.answers.shuffle(&mut rand::rng());
+    if !name_exists {
+        response.metadata.response_code = ResponseCode::NXDomain;
     }
-    if answer.answers.is_empty()
-        && let Some(authority) = soa_record()
+    if response.answers.is_empty()
+        && let Some(soa) = soa_record()
     {
-        answer.add_authority(authority);
+        response.add_authority(soa);
     }
-    answer
+    response
 }
 
 fn address_records(query: &Query, addresses: Vec<IpAddr>) -> Vec<Record> {
-    let wanted = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type());
-    let all = addresses.into_iter().map(address).filter(wanted);
+    let matches_type = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type());
+    let all = addresses.into_iter().map(address).filter(matches_type);
     all.map(|data| Record::from_rdata(query.name().clone(), TTL, data)).collect()
 }
 

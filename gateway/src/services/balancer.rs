@@ -69,12 +69,12 @@ impl Connections {
             servers.shuffle(&mut rand::rng());
         } else {
             // Weighted random order (Efraimidis and Spirakis): a larger weight draws smaller keys.
-            let turns = |server: &ResolvedBackend| {
+            let random_key = |server: &ResolvedBackend| {
                 -rand::random::<f64>().max(f64::MIN_POSITIVE).ln() / f64::from(server.weight)
             };
             let mut drawn: Vec<(f64, ResolvedBackend)> =
-                servers.iter().map(|one| (turns(one), *one)).collect();
-            drawn.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+                servers.iter().map(|backend| (random_key(backend), *backend)).collect();
+            drawn.sort_by(|(backend, _), (other, _)| backend.total_cmp(other));
             servers = drawn.into_iter().map(|(_, server)| server).collect();
         }
         match target.options.balance {
@@ -138,12 +138,12 @@ mod tests {
     fn the_task_with_the_fewest_connections_is_first() {
         let (connections, target) = (Connections::default(), target(Balance::LeastConnections));
         let client = IpAddr::from([192, 0, 2, 1]);
-        let held: Vec<ConnectionGuard> = target.servers[1..]
+        let guards: Vec<ConnectionGuard> = target.servers[1..]
             .iter()
             .map(|server| connections.count(&target, server.address))
             .collect();
         assert_eq!(connections.ranked(&target, client)[0], target.servers[0]);
-        drop(held);
+        drop(guards);
         assert!(connections.0.lock().expect("not poisoned").servers.is_empty());
     }
 
@@ -154,12 +154,12 @@ mod tests {
         drop(connections.count(&target, server));
         assert_eq!(connections.usage(), []);
         target.options.wakes = true;
-        let held = connections.count(&target, server);
+        let guard = connections.count(&target, server);
         drop(connections.count(&target, server));
         let web = AppId::new("/web");
         assert_eq!(connections.usage(), [(web.clone(), AppUsage { open: 1, total: 2 })]);
         connections.retain_apps(|_| false);
-        drop(held);
+        drop(guard);
         assert_eq!(connections.usage(), [(web, AppUsage { open: 0, total: 2 })]);
         connections.retain_apps(|_| false);
         assert_eq!(connections.usage(), []);
@@ -172,10 +172,10 @@ mod tests {
         let before: Vec<_> =
             clients.clone().map(|client| connections.ranked(&target, client)[0]).collect();
         assert!(target.servers.iter().all(|server| before.contains(server)));
-        let gone = target.servers.remove(2);
+        let removed = target.servers.remove(2);
         for (client, before) in clients.zip(before) {
             let now = connections.ranked(&target, client)[0];
-            assert_eq!(now == before, before != gone, "{client}");
+            assert_eq!(now == before, before != removed, "{client}");
         }
     }
 

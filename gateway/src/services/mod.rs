@@ -68,20 +68,20 @@ pub(crate) struct Services {
 impl Services {
     pub fn new(run_dir: &Path) -> Self {
         let (sources, source) = watch::channel(Sources::default());
-        let (told, occupied) = watch::channel(BTreeSet::new());
-        let (led, serves) = watch::channel(0);
+        let (occupied_tx, occupied) = watch::channel(BTreeSet::new());
+        let (applied_tx, serves) = watch::channel(0);
         let (raised, alert) = watch::channel(None);
-        let (wanted, watched) = watch::channel(Watchlist::new());
+        let (watchlist_tx, watched) = watch::channel(Watchlist::new());
         let (found, silent) = watch::channel(UnreachableNodes::default());
         let relay = Arc::new(Relay::new(run_dir, silent.clone()));
         let (leaves, left) = watch::channel(false);
-        let (mut keeping, known) = (JoinSet::new(), relay.clone());
+        let (mut keeping, loop_relay) = (JoinSet::new(), relay.clone());
         let entrance = ServiceListeners::new(run_dir);
         keeping.spawn(reachability::watch_nodes(watched, found));
-        let machines = PeerNodes { watchlist: wanted, unreachable: silent };
-        let reports = Reports { occupied: told, applied_version: led, alert: raised };
+        let peers = PeerNodes { watchlist: watchlist_tx, unreachable: silent };
+        let reports = Reports { occupied: occupied_tx, applied_version: applied_tx, alert: raised };
         keeping.spawn(async move {
-            reconcile_loop(&known, entrance, (source, machines), reports, left).await
+            reconcile_loop(&loop_relay, entrance, (source, peers), reports, left).await
         });
         Self {
             sources,
@@ -112,12 +112,12 @@ impl Services {
 
     /// Waits for all connections to close after [`Services::start_draining`]. The timeout starts
     /// after the grace period.
-    pub fn drained(&self, most: Duration) -> impl Future<Output = ()> + use<> {
+    pub fn drained(&self, max_wait: Duration) -> impl Future<Output = ()> + use<> {
         let relay = self.relay.clone();
         async move {
             // The kernel may still route clients here during the grace period.
             sleep(ACCEPT_GRACE_PERIOD).await;
-            relay.drain(most).await;
+            relay.drain(max_wait).await;
         }
     }
 
@@ -150,14 +150,14 @@ impl PeerNodes {
                 {
                     let port =
                         tcp.and_then(|at| task.ports.get(at)).copied().filter(|port| *port != 0);
-                    let known = now.entry(ip).or_default();
-                    *known = known.or(port);
+                    let entry = now.entry(ip).or_default();
+                    *entry = entry.or(port);
                 }
             }
         }
-        self.watchlist.send_if_modified(|known| {
-            let changed = *known != now;
-            *known = now;
+        self.watchlist.send_if_modified(|entry| {
+            let changed = *entry != now;
+            *entry = now;
             changed
         });
     }
@@ -173,7 +173,7 @@ struct Reports {
 async fn reconcile_loop(
     relay: &Arc<Relay>,
     mut entrance: ServiceListeners,
-    (mut sources, mut machines): (watch::Receiver<Sources>, PeerNodes),
+    (mut sources, mut peers): (watch::Receiver<Sources>, PeerNodes),
     Reports { occupied, applied_version: serves, alert }: Reports,
     mut leaves: watch::Receiver<bool>,
 ) {
@@ -184,49 +184,49 @@ async fn reconcile_loop(
         let table = now.node.services.as_deref();
         let has_ports =
             table.is_some() && now.table.services.values().any(|service| !service.ports.is_empty());
-        machines.watch(&now);
+        peers.watch(&now);
         if entrance.lost_rules() {
             entrance.invalidate_rules();
             last = None;
         }
         let UnreachableNodes { all: silent, never_reached: never } =
-            machines.unreachable.borrow_and_update().clone();
-        let seen = if has_ports {
+            peers.unreachable.borrow_and_update().clone();
+        let observed = if has_ports {
             observe_host(&entrance, silent.clone())
         } else {
             HostObservation::default()
         };
-        let plan = Plan::of(&now.table, &now.node, &seen);
+        let plan = Plan::of(&now.table, &now.node, &observed);
         let inside = cluster_networks(&now);
         if last.as_ref() != Some(&(plan.clone(), inside.clone())) {
             relay.set_state(RoutingState { plan: plan.clone(), cluster_networks: inside.clone() });
-            let refused = match left {
+            let failed_ports = match left {
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
                 None => entrance.apply_plan(table.unwrap_or_default(), &plan, &inside, relay).await,
             };
-            let others = refused.iter().flatten().copied();
+            let others = failed_ports.iter().flatten().copied();
             let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(others).collect();
-            occupied.send_if_modified(|known| {
-                let changed = *known != occupied_now;
-                *known = occupied_now;
+            occupied.send_if_modified(|current| {
+                let changed = *current != occupied_now;
+                *current = occupied_now;
                 changed
             });
             // If a port could not be bound or the rules failed, retry on the next pass. The port
             // may be free by then.
-            last = refused.is_some_and(|all| all.is_empty()).then_some((plan, inside));
+            last = failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, inside));
         }
-        let gone: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
-        if !gone.is_empty() {
+        let newly_unreachable: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
+        if !newly_unreachable.is_empty() {
             // Delete the conntrack entries, so that clients notice the broken connections
             // immediately.
-            let _ = spawn_blocking(move || gone.into_iter().for_each(delete_node_flows)).await;
+            let _ = spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows)).await;
         }
         known_silent = silent;
         relay.close_idle();
-        serves.send_if_modified(|known| std::mem::replace(known, now.version) != now.version);
+        serves.send_if_modified(|current| std::mem::replace(current, now.version) != now.version);
         let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
-        alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
+        alert.send_if_modified(|current| std::mem::replace(current, raised.clone()) != *raised);
         // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && checked.elapsed() > FIREWALL_POLL_INTERVAL {
             checked = Instant::now();
@@ -238,7 +238,7 @@ async fn reconcile_loop(
         // Without service ports there is no polling, so an idle gateway does not wake the CPU.
         tokio::select! {
             changed = sources.changed() => if changed.is_err() { return },
-            Ok(()) = machines.unreachable.changed() => {}
+            Ok(()) = peers.unreachable.changed() => {}
             Ok(()) = leaves.changed() => left = Some(Instant::now()),
             () = sleep(POLL_INTERVAL), if has_ports => {}
         }
@@ -251,8 +251,8 @@ async fn reconcile_loop(
 /// Returns the ports that other processes use. If the kernel query fails, the sets are empty rather
 /// than filled from a stale earlier result.
 fn observe_host(entrance: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
-    let look = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
-    let foreign = |tcp| look(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
+    let used_ports = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
+    let foreign = |tcp| used_ports(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
     HostObservation { tcp: foreign(true), udp: foreign(false), unreachable: silent }
 }
 
@@ -272,8 +272,8 @@ fn delete_node_flows(ip: IpAddr) {
 /// Returns the cluster-internal networks: all nodes, and this node's containers.
 fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
     let nodes = sources.table.nodes.iter().map(|node| Cidr::from(node.ip));
-    let own = sources.node.reach.map(Cidr::from);
+    let own_network = sources.node.reach.map(Cidr::from);
     let bridge = sources.node.bridge.and_then(|(ip, prefix)| Cidr::new(ip.into(), prefix));
-    let all: BTreeSet<Cidr> = nodes.chain(own).chain(bridge).collect();
+    let all: BTreeSet<Cidr> = nodes.chain(own_network).chain(bridge).collect();
     all.into_iter().collect()
 }

@@ -89,17 +89,17 @@ pub(crate) struct HostObservation {
 }
 
 impl Plan {
-    pub fn of(table: &ServiceTable, machine: &NodeNetwork, seen: &HostObservation) -> Plan {
+    pub fn of(table: &ServiceTable, node_network: &NodeNetwork, observed: &HostObservation) -> Plan {
         let mut plan = Plan::default();
-        if machine.services.is_none() {
+        if node_network.services.is_none() {
             return plan;
         }
         plan.acme_challenge.clone_from(&table.proof);
-        let node = LocalNode { network: machine, observed: seen };
+        let node = LocalNode { network: node_network, observed };
         let mut ports: BTreeMap<(Transport, u16), Target> = BTreeMap::new();
         for (app, service) in &table.services {
             for (at, port) in service.ports.iter().enumerate() {
-                let open_to = port.options.open_to.max(machine.open_to);
+                let open_to = port.options.open_to.max(node_network.open_to);
                 if open_to == PortExposure::Nobody {
                     continue;
                 }
@@ -182,8 +182,8 @@ impl LocalNode<'_> {
     fn container(&self, transport: Transport, number: u16) -> Option<SocketAddr> {
         let udp = transport == Transport::Udp;
         let published = self.network.published.iter();
-        let mut published = published.filter(|one| one.udp == udp && one.port == number);
-        published.next().map(|one| one.to.into())
+        let mut published = published.filter(|mapping| mapping.udp == udp && mapping.port == number);
+        published.next().map(|mapping| mapping.to.into())
     }
 
     /// Returns whether a task of the service runs on this node with `number` as its port at index
@@ -210,23 +210,23 @@ impl LocalNode<'_> {
     /// Returns the address at which this node reaches a task's port.
     fn address(&self, task: &Backend, at: usize, transport: Transport) -> Option<SocketAddr> {
         let port = *task.ports.get(at).filter(|port| **port != 0)?;
-        let machine = self.network;
-        if !is_local(task, machine) {
-            let known = !task.ip.is_loopback() && !task.ip.is_unspecified();
-            return known.then(|| SocketAddr::new(task.ip, port));
+        let node_network = self.network;
+        if !is_local(task, node_network) {
+            let is_routable = !task.ip.is_loopback() && !task.ip.is_unspecified();
+            return is_routable.then(|| SocketAddr::new(task.ip, port));
         }
         // Only route to ports that tasks hold. Other processes on this host may trust local
         // connections.
-        let own = machine.reach.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let on_host = || machine.held.contains(&port).then(|| SocketAddr::new(own, port));
+        let local_ip = node_network.reach.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let on_host = || node_network.held.contains(&port).then(|| SocketAddr::new(local_ip, port));
         self.container(transport, port).or_else(on_host)
     }
 }
 
 /// Returns whether a task runs on this node. Only a node without a network registers its tasks with
 /// the loopback address.
-fn is_local(task: &Backend, machine: &NodeNetwork) -> bool {
-    machine.reach == Some(task.ip) || (machine.reach.is_none() && task.ip.is_loopback())
+fn is_local(task: &Backend, node_network: &NodeNetwork) -> bool {
+    node_network.reach == Some(task.ip) || (node_network.reach.is_none() && task.ip.is_loopback())
 }
 
 fn transports(protocol: Protocol) -> impl Iterator<Item = Transport> {

@@ -63,9 +63,9 @@ pub(super) type Watchlist = BTreeMap<Ipv4Addr, Option<u16>>;
 struct Peers(BTreeMap<Ipv4Addr, Peer>);
 
 impl Peers {
-    fn watch(&mut self, wanted: &Watchlist) {
-        self.0.retain(|ip, _| wanted.contains_key(ip));
-        wanted.iter().for_each(|(ip, port)| self.0.entry(*ip).or_default().port = *port);
+    fn watch(&mut self, watchlist: &Watchlist) {
+        self.0.retain(|ip, _| watchlist.contains_key(ip));
+        watchlist.iter().for_each(|(ip, port)| self.0.entry(*ip).or_default().port = *port);
     }
 
     /// Advances a node by one round. Returns whether to ping it, and the port to probe if a probe
@@ -129,33 +129,33 @@ async fn probe_tcp(ip: Ipv4Addr, port: u16) -> bool {
     }
 }
 
-/// Pings the nodes in `wanted` and publishes those that do not respond.
+/// Pings the nodes in `watchlist` and publishes those that do not respond.
 pub(super) async fn watch_nodes(
-    mut wanted: watch::Receiver<Watchlist>,
+    mut watchlist: watch::Receiver<Watchlist>,
     silent: watch::Sender<UnreachableNodes>,
 ) {
     let Ok(socket) = PingSocket::open() else { return };
     let mut peers = Peers::default();
-    let mut turns = interval(PING_INTERVAL);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut turn = 0;
+    let mut ticker = interval(PING_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sequence = 0;
     let mut probes = JoinSet::new();
     loop {
         tokio::select! {
-            changed = wanted.changed() => match changed {
-                Ok(()) => peers.watch(&wanted.borrow_and_update()),
+            changed = watchlist.changed() => match changed {
+                Ok(()) => peers.watch(&watchlist.borrow_and_update()),
                 Err(_) => return,
             },
-            answered = socket.receive() => match answered {
+            reply = socket.receive() => match reply {
                 Ok((ip, echo)) => peers.received(ip, echo),
                 // ICMP errors about individual nodes also arrive here.
                 Err(_) => continue,
             },
             Some(Ok((ip, connects))) = probes.join_next() => peers.probed(ip, connects),
-            _ = turns.tick(), if !peers.0.is_empty() => {
-                turn += 1;
+            _ = ticker.tick(), if !peers.0.is_empty() => {
+                sequence += 1;
                 let parts = peers.0.len().div_ceil(PINGS_PER_INTERVAL);
-                let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(turn % parts).step_by(parts).collect();
+                let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(sequence % parts).step_by(parts).collect();
                 for ip in due {
                     let (ping, port) = peers.next_round(ip);
                     if ping {
@@ -169,9 +169,9 @@ pub(super) async fn watch_nodes(
             }
         }
         let now = peers.unreachable();
-        silent.send_if_modified(|known| {
-            let changed = *known != now;
-            *known = now;
+        silent.send_if_modified(|current| {
+            let changed = *current != now;
+            *current = now;
             changed
         });
     }

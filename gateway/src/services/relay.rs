@@ -63,17 +63,17 @@ impl RoutingState {
 impl Relay {
     /// Creates the proxy. `silent` receives the set of unreachable nodes.
     pub fn new(run_dir: &Path, silent: watch::Receiver<UnreachableNodes>) -> Self {
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let (known, connections) =
+        let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let (routing, connections) =
             (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
-        let web = HttpProxy::new(known.clone(), connections.clone(), silent, waker.clone()).into();
-        Self { state: known, connections, http: web, waker, connection_slots: room }
+        let web = HttpProxy::new(routing.clone(), connections.clone(), silent, waker.clone()).into();
+        Self { state: routing, connections, http: web, waker, connection_slots }
     }
 
-    pub fn set_state(&self, known: RoutingState) {
-        self.http.prune(&known.plan);
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = known.into();
+    pub fn set_state(&self, routing: RoutingState) {
+        self.http.prune(&routing.plan);
+        *self.state.write().unwrap_or_else(PoisonError::into_inner) = routing.into();
         self.waker.notify();
     }
 
@@ -90,7 +90,7 @@ impl Relay {
     /// comes from each connection's original destination.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, port: Option<u16>) {
         loop {
-            let Ok(turn) = self.connection_slots.clone().acquire_owned().await else { return };
+            let Ok(permit) = self.connection_slots.clone().acquire_owned().await else { return };
             let Ok((stream, client)) = listener.accept().await else {
                 sleep(ERROR_RETRY_DELAY).await;
                 continue;
@@ -99,7 +99,7 @@ impl Relay {
             tokio::spawn(async move {
                 // Connection errors are ignored because both peers detect them.
                 let _ = relay.proxy_connection(stream, client, port).await;
-                drop(turn);
+                drop(permit);
             });
         }
     }
@@ -110,21 +110,21 @@ impl Relay {
         from: SocketAddr,
         port: Option<u16>,
     ) -> io::Result<()> {
-        let asked = match port {
+        let destination = match port {
             Some(port) => SocketAddr::new(client.local_addr()?.ip(), port),
             None => original_destination(&client)?,
         };
-        let known = self.state();
-        let target = known.plan.ports.get(&(Transport::Tcp, asked.port()));
+        let routing = self.state();
+        let target = routing.plan.ports.get(&(Transport::Tcp, destination.port()));
         // A connection to a loopback address comes from this host, whatever its source address.
-        let near = client.local_addr()?.ip().to_canonical().is_loopback();
-        let whom = if near { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
-        let may_enter = |target: &Target| !target.is_internal() || known.accepts(target, whom);
+        let is_loopback = client.local_addr()?.ip().to_canonical().is_loopback();
+        let whom = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
+        let may_enter = |target: &Target| !target.is_internal() || routing.accepts(target, whom);
         let Some(target) = target.filter(|target| may_enter(target)) else {
             return refuse(&client);
         };
-        let visit =
-            ClientInfo { client: from, port: asked.port(), tls: target.kind == PortKind::Https };
+        let client_info =
+            ClientInfo { client: from, port: destination.port(), tls: target.kind == PortKind::Https };
         // An app that owns the port may terminate TLS itself for hosts without a route.
         let is_web = match target.kind {
             PortKind::Any => false,
@@ -132,35 +132,35 @@ impl Relay {
             PortKind::Https => target.app.is_none() || self.http.has_route(&client).await,
         };
         if is_web {
-            drop(known);
+            drop(routing);
             set_socket_options(&client)?;
-            Box::pin(self.http.clone().serve(client, visit)).await;
+            Box::pin(self.http.clone().serve(client, client_info)).await;
             return Ok(());
         }
-        if !known.accepts(target, whom) {
+        if !routing.accepts(target, whom) {
             return refuse(&client);
         }
         let mut target = target.clone();
-        drop(known);
+        drop(routing);
         if target.options.wakes && target.servers.is_empty() {
-            let Some(awake) = self.wake_target(&target, asked.port()).await else {
+            let Some(awake) = self.wake_target(&target, destination.port()).await else {
                 return refuse(&client);
             };
             target = awake;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let mut servers = self.connections.ranked(&target, from.ip());
         servers.truncate(ATTEMPTS_MAX);
         let mut left = servers.into_iter();
         loop {
             let Some(server) = left.next() else {
                 // A newly started task may not be listening yet.
-                if !target.options.wakes || began.elapsed() > LISTEN_TIMEOUT {
+                if !target.options.wakes || started.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target(&target, asked.port()).await else { break };
+                let Some(present) = self.wake_target(&target, destination.port()).await else { break };
                 target = present;
                 left = self.connections.ranked(&target, from.ip()).into_iter();
                 continue;
@@ -174,22 +174,22 @@ impl Relay {
             set_socket_options(&client)?;
             set_socket_options(&stream)?;
             if target.options.tells_client {
-                stream.write_all(proxy_protocol_header(from, asked).as_bytes()).await?;
+                stream.write_all(proxy_protocol_header(from, destination).as_bytes()).await?;
             }
-            let ended = forward_tcp(client, stream).await;
+            let result = forward_tcp(client, stream).await;
             drop(counted);
-            return ended;
+            return result;
         }
         refuse(&client)
     }
 
     /// Wakes the app and returns the port's target once a task is running.
     async fn wake_target(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
-        let look = |known: &RoutingState| {
-            let found = known.plan.ports.get(&(Transport::Tcp, port))?;
+        let lookup = |routing: &RoutingState| {
+            let found = routing.plan.ports.get(&(Transport::Tcp, port))?;
             (!found.servers.is_empty()).then(|| found.clone())
         };
-        self.waker.wake(target.app.as_ref()?, || self.state(), look).await
+        self.waker.wake(target.app.as_ref()?, || self.state(), lookup).await
     }
 
     pub fn traffic(&self, with_log: bool) -> Traffic {
@@ -214,18 +214,18 @@ impl Relay {
         client: IpAddr,
         before: Option<SocketAddr>,
     ) -> Option<SocketAddr> {
-        let known = self.state();
-        let target = known.plan.ports.get(&(Transport::Udp, port))?;
-        if before.is_some_and(|before| target.servers.iter().any(|one| one.address == before)) {
+        let routing = self.state();
+        let target = routing.plan.ports.get(&(Transport::Udp, port))?;
+        if before.is_some_and(|before| target.servers.iter().any(|backend| backend.address == before)) {
             return before;
         }
         let servers = self.connections.ranked(target, client);
-        servers.first().map(|server| server.address).filter(|_| known.accepts(target, client))
+        servers.first().map(|server| server.address).filter(|_| routing.accepts(target, client))
     }
 
     /// Waits for all connections to close, up to the given timeout.
-    pub async fn drain(&self, most: Duration) {
-        let _ = timeout(most, self.connection_slots.acquire_many(CONNECTIONS_MAX as u32)).await;
+    pub async fn drain(&self, max_wait: Duration) {
+        let _ = timeout(max_wait, self.connection_slots.acquire_many(CONNECTIONS_MAX as u32)).await;
     }
 }
 
@@ -233,13 +233,13 @@ impl Relay {
 fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
     match client.local_addr()? {
         SocketAddr::V4(_) => {
-            let asked = getsockopt(client, OriginalDst)?;
-            let ip = u32::from_be(asked.sin_addr.s_addr).to_be_bytes();
-            Ok((ip, u16::from_be(asked.sin_port)).into())
+            let destination = getsockopt(client, OriginalDst)?;
+            let ip = u32::from_be(destination.sin_addr.s_addr).to_be_bytes();
+            Ok((ip, u16::from_be(destination.sin_port)).into())
         }
         SocketAddr::V6(_) => {
-            let asked = getsockopt(client, Ip6tOriginalDst)?;
-            Ok((asked.sin6_addr.s6_addr, u16::from_be(asked.sin6_port)).into())
+            let destination = getsockopt(client, Ip6tOriginalDst)?;
+            Ok((destination.sin6_addr.s6_addr, u16::from_be(destination.sin6_port)).into())
         }
     }
 }
@@ -255,9 +255,9 @@ fn refuse(client: &TcpStream) -> io::Result<()> {
 }
 
 /// Returns the PROXY protocol version 1 header.
-fn proxy_protocol_header(from: SocketAddr, asked: SocketAddr) -> String {
+fn proxy_protocol_header(from: SocketAddr, destination: SocketAddr) -> String {
     let kind = if from.is_ipv4() { "TCP4" } else { "TCP6" };
-    format!("PROXY {kind} {} {} {} {}\r\n", from.ip(), asked.ip(), from.port(), asked.port())
+    format!("PROXY {kind} {} {} {} {}\r\n", from.ip(), destination.ip(), from.port(), destination.port())
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl RelayPorts {
     pub fn contains(&self, (transport, port): (Transport, u16)) -> bool {
         match transport {
             Transport::Tcp => self.tcp == port,
-            Transport::Udp => self.udp.values().any(|own| *own == port),
+            Transport::Udp => self.udp.values().any(|relay_port| *relay_port == port),
         }
     }
 }
@@ -73,7 +73,7 @@ impl Ruleset {
     pub fn of(plan: &Plan, relays: &RelayPorts, inside: &[String], forwards: bool) -> Ruleset {
         let mut rules = Ruleset::default();
         let mut element = |set, element: String| rules.elements.insert((set, element));
-        inside.iter().for_each(|one| _ = element("inside", one.clone()));
+        inside.iter().for_each(|network| _ = element("inside", network.clone()));
         for ((transport, port), target) in &plan.ports {
             let (kind, relay) = match transport {
                 Transport::Tcp => ("tcp", Some(relays.tcp)),
@@ -118,7 +118,7 @@ impl Ruleset {
         let before = before.unwrap_or(&empty);
         for (name, rules) in &self.chains {
             match before.chains.get(name) {
-                Some(known) if known == rules => continue,
+                Some(existing) if existing == rules => continue,
                 Some(_) => _ = writeln!(text, "flush chain {table} {name}"),
                 None => _ = writeln!(text, "add chain {table} {name}"),
             }
@@ -126,14 +126,14 @@ impl Ruleset {
                 let _ = writeln!(text, "add rule {table} {name} {rule}");
             }
         }
-        for (verb, some, others) in [("delete", before, self), ("add", self, before)] {
+        for (operation, some, others) in [("delete", before, self), ("add", self, before)] {
             let mut changed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for (set, element) in some.elements.difference(&others.elements) {
                 changed.entry(set).or_default().push(element);
             }
             for (set, elements) in changed {
                 let _ =
-                    writeln!(text, "{verb} element {table} {set} {{ {} }}", elements.join(", "));
+                    writeln!(text, "{operation} element {table} {set} {{ {} }}", elements.join(", "));
             }
         }
         for name in before.chains.keys().filter(|name| !self.chains.contains_key(*name)) {
@@ -181,9 +181,9 @@ struct DnatTarget {
 fn dnat_targets(target: &Target) -> Option<Vec<DnatTarget>> {
     let options = target.options;
     // Scale-to-zero apps need the relay to count their connections.
-    let plain = options.balance == Balance::Random && !options.tells_client && !options.wakes;
+    let kernel_routable = options.balance == Balance::Random && !options.tells_client && !options.wakes;
     // The relay enforces allow-lists.
-    if !plain || target.kind != PortKind::Any || !target.clients.is_empty() {
+    if !kernel_routable || target.kind != PortKind::Any || !target.clients.is_empty() {
         return None;
     }
     let v4 = |server: &ResolvedBackend| match server.address.ip() {
@@ -228,8 +228,8 @@ mod tests {
 
     fn plan(ports: &[(u16, &[&str], PortOptions)]) -> Plan {
         let target = |(port, servers, options): &(u16, &[&str], PortOptions)| {
-            let server = |one: &&str| ResolvedBackend {
-                address: one.parse().expect("an address"),
+            let server = |address: &&str| ResolvedBackend {
+                address: address.parse().expect("an address"),
                 task: 1,
                 weight: 1,
             };
@@ -269,17 +269,17 @@ mod tests {
         };
         let relayed = "meta l4proto tcp redirect to :4000";
         let both = "0 : 10.0.0.2 . 31000, 1 : 10.0.0.3 . 31000";
-        let leads = |count: u8, to: &str| {
+        let dnat_rule = |count: u8, to: &str| {
             format!(
                 "meta nfproto ipv4 meta l4proto tcp dnat ip to numgen random mod {count} map {{ {to} }}"
             )
         };
-        assert_eq!(rule(&text, "tcp_80"), [leads(2, both), relayed.into()]);
+        assert_eq!(rule(&text, "tcp_80"), [dnat_rule(2, both), relayed.into()]);
         assert_eq!(rule(&text, "tcp_relay_4000"), [relayed]);
         let inside = "meta nfproto ipv4 ip saddr != @inside return".to_string();
         assert_eq!(
             rule(&text, "tcp_83"),
-            [inside, leads(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
+            [inside, dnat_rule(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
         );
         assert!(text.contains("81 : goto tcp_relay_4000, 82 : goto tcp_relay_4000"), "{text}");
         // A firewall drops the packets that this host forwards.

@@ -64,8 +64,8 @@ impl ServiceListeners {
     /// Stops accepting. Established connections stay open.
     pub async fn close(&mut self) {
         self.open.clear();
-        let own: BTreeSet<u16> = std::mem::take(&mut self.relays.udp).into_values().collect();
-        delete_stale_flows(BTreeSet::new(), own, BTreeSet::new()).await;
+        let relay_ports: BTreeSet<u16> = std::mem::take(&mut self.relays.udp).into_values().collect();
+        delete_stale_flows(BTreeSet::new(), relay_ports, BTreeSet::new()).await;
     }
 
     /// Returns whether this process has bound the port.
@@ -148,8 +148,8 @@ impl ServiceListeners {
             !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &inside, forwards);
         let changed = match &self.ruleset {
-            Some((known, before)) if known == table && *before == rules => return Ok(()),
-            Some((known, before)) if known == table => {
+            Some((applied_table, before)) if applied_table == table && *before == rules => return Ok(()),
+            Some((applied_table, before)) if applied_table == table => {
                 nft(&rules.script(table, Some(before))).await.is_ok()
             }
             _ => false,
@@ -159,14 +159,14 @@ impl ServiceListeners {
             nft(&rules.script(table, None)).await?;
         }
         self.ruleset = Some((table.to_string(), rules));
-        let asked: BTreeSet<u16> = self.relays.udp.keys().copied().collect();
-        let new = asked.difference(&self.udp_service_ports).copied().collect();
-        self.udp_service_ports = asked;
+        let service_ports: BTreeSet<u16> = self.relays.udp.keys().copied().collect();
+        let new = service_ports.difference(&self.udp_service_ports).copied().collect();
+        self.udp_service_ports = service_ports;
         let datagrams = udp_backends(plan);
-        let gone: BTreeSet<SocketAddrV4> =
+        let removed: BTreeSet<SocketAddrV4> =
             self.udp_backends.difference(&datagrams).copied().collect();
         self.udp_backends = datagrams;
-        delete_stale_flows(gone, std::mem::take(&mut self.closed_udp_ports), new).await;
+        delete_stale_flows(removed, std::mem::take(&mut self.closed_udp_ports), new).await;
         Ok(())
     }
 
@@ -185,19 +185,19 @@ impl ServiceListeners {
             self.open.insert((Transport::Tcp, port), serving);
             self.relays.tcp = port;
         }
-        let wanted = |port: &u16| plan.ports.contains_key(&(Transport::Udp, *port));
-        let gone: Vec<u16> = self.relays.udp.keys().copied().filter(|port| !wanted(port)).collect();
-        for port in gone {
-            if let Some(own) = self.relays.udp.remove(&port) {
-                self.open.remove(&(Transport::Udp, own));
-                self.closed_udp_ports.insert(own);
+        let is_desired = |port: &u16| plan.ports.contains_key(&(Transport::Udp, *port));
+        let removed: Vec<u16> = self.relays.udp.keys().copied().filter(|port| !is_desired(port)).collect();
+        for port in removed {
+            if let Some(relay_port) = self.relays.udp.remove(&port) {
+                self.open.remove(&(Transport::Udp, relay_port));
+                self.closed_udp_ports.insert(relay_port);
             }
         }
         for (_, port) in plan.ports.keys().filter(|(transport, _)| *transport == Transport::Udp) {
             if !self.relays.udp.contains_key(port) {
-                let (serving, own) = serve_udp(*port, 0, relay)?;
-                self.open.insert((Transport::Udp, own), serving);
-                self.relays.udp.insert(*port, own);
+                let (serving, relay_port) = serve_udp(*port, 0, relay)?;
+                self.open.insert((Transport::Udp, relay_port), serving);
+                self.relays.udp.insert(*port, relay_port);
             }
         }
         Ok(())
@@ -206,7 +206,7 @@ impl ServiceListeners {
     fn apply_with_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
         let relays = &self.relays;
         self.open.retain(|port, _| plan.ports.contains_key(port) || relays.contains(*port));
-        let mut refused = BTreeSet::new();
+        let mut failed_ports = BTreeSet::new();
         for (transport, port) in plan.ports.keys() {
             if self.open.contains_key(&(*transport, *port)) {
                 continue;
@@ -217,10 +217,10 @@ impl ServiceListeners {
             };
             match opened {
                 Ok(serving) => _ = self.open.insert((*transport, *port), serving),
-                Err(_) => _ = refused.insert(*port),
+                Err(_) => _ = failed_ports.insert(*port),
             }
         }
-        refused
+        failed_ports
     }
 }
 
@@ -228,17 +228,17 @@ impl ServiceListeners {
 /// ports. A client that always uses the same source port would otherwise keep its stale entry.
 async fn delete_stale_flows(
     servers: BTreeSet<SocketAddrV4>,
-    own: BTreeSet<u16>,
+    relay_ports: BTreeSet<u16>,
     new: BTreeSet<u16>,
 ) {
-    if servers.is_empty() && own.is_empty() && new.is_empty() {
+    if servers.is_empty() && relay_ports.is_empty() && new.is_empty() {
         return;
     }
-    let gone = move |asked: u16, server: SocketAddrV4| {
-        servers.contains(&server) || own.contains(&server.port()) || new.contains(&asked)
+    let is_stale = move |service_port: u16, server: SocketAddrV4| {
+        servers.contains(&server) || relay_ports.contains(&server.port()) || new.contains(&service_port)
     };
     // Without conntrack there are no entries to delete.
-    let _ = spawn_blocking(move || delete_udp_flows(gone)).await;
+    let _ = spawn_blocking(move || delete_udp_flows(is_stale)).await;
 }
 
 fn udp_backends(plan: &Plan) -> BTreeSet<SocketAddrV4> {
@@ -268,9 +268,9 @@ fn serve_tcp(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
     Ok(serving)
 }
 
-/// Serves a UDP service port on the local port `own`; 0 selects an ephemeral port.
-fn serve_udp(service: u16, own: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
-    let socket = WildcardUdpSocket::bind(own)?;
+/// Serves a UDP service port on the local port `relay_port`; 0 selects an ephemeral port.
+fn serve_udp(service: u16, relay_port: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
+    let socket = WildcardUdpSocket::bind(relay_port)?;
     let port = socket.port()?;
     let mut serving = JoinSet::new();
     let pick = |relay: Arc<Relay>| {

@@ -48,8 +48,8 @@ pub(super) struct Waker {
 
 impl Waker {
     pub fn new(run_dir: &Path) -> Self {
-        let (asked, learned) = Default::default();
-        Self { socket: run_dir.join(API_SOCKET), requested: asked, updates: learned }
+        let (requested, learned) = Default::default();
+        Self { socket: run_dir.join(API_SOCKET), requested, updates: learned }
     }
 
     /// Notifies waiting clients that the routing state has changed.
@@ -57,19 +57,19 @@ impl Waker {
         self.updates.send_modify(|number| *number += 1);
     }
 
-    /// Sends wake requests for an app until `look` finds a running instance. Returns `None` on
+    /// Sends wake requests for an app until `lookup` finds a running instance. Returns `None` on
     /// timeout, or if a user has stopped the app.
     pub async fn wake<T>(
         &self,
         app: &AppId,
-        known: impl Fn() -> Arc<RoutingState>,
-        look: impl Fn(&RoutingState) -> Option<T>,
+        routing: impl Fn() -> Arc<RoutingState>,
+        lookup: impl Fn(&RoutingState) -> Option<T>,
     ) -> Option<T> {
         let until = Instant::now() + WAKE_TIMEOUT;
         let mut learned = self.updates.subscribe();
         loop {
             learned.mark_unchanged();
-            if let Some(found) = look(&known()) {
+            if let Some(found) = lookup(&routing()) {
                 return Some(found);
             }
             match self.next_action(app) {
@@ -92,21 +92,21 @@ impl Waker {
 
     /// Decides whether to send a wake request, based on the most recent request for the app.
     fn next_action(&self, app: &AppId) -> WakeAction {
-        let mut asked = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
-        match asked.get(app) {
+        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        requested.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
+        match requested.get(app) {
             Some((_, true)) => WakeAction::Stopped,
             Some(_) => WakeAction::Wait,
             None => {
-                asked.insert(app.clone(), (Instant::now(), false));
+                requested.insert(app.clone(), (Instant::now(), false));
                 WakeAction::Send
             }
         }
     }
 
     fn mark_stopped(&self, app: &AppId) {
-        let mut asked = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.insert(app.clone(), (Instant::now(), true));
+        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        requested.insert(app.clone(), (Instant::now(), true));
     }
 
     /// Requests an instance from the cluster. Returns `true` if the request was refused.
@@ -120,10 +120,10 @@ impl Waker {
             .header("Host", "localhost")
             .body(Empty::<Bytes>::new())
             .map_err(io::Error::other)?;
-        let answer = sender.send_request(request).await.map_err(io::Error::other)?;
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
         // An older master lacks this endpoint, which also counts as a refusal.
-        let refused = answer.status().is_client_error();
-        answer.into_body().collect().await.map_err(io::Error::other)?;
-        Ok(refused)
+        let rejected = response.status().is_client_error();
+        response.into_body().collect().await.map_err(io::Error::other)?;
+        Ok(rejected)
     }
 }

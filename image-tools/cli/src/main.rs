@@ -234,8 +234,8 @@ fn main() -> ExitCode {
     unsafe {
         std::env::set_var("RUST_LIB_BACKTRACE", "0");
     }
-    let Arguments { verb } = Arguments::parse();
-    let done = match verb {
+    let Arguments { verb: subcommand } = Arguments::parse();
+    let done = match subcommand {
         Command::Build(args) => build(args),
         Command::Configure(args) => configure(args),
         Command::Flash(args) => flash(args),
@@ -253,14 +253,14 @@ fn main() -> ExitCode {
 }
 
 /// Returns the path of a binary built from this source tree for a board.
-fn find_binary(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
-    if let Some(path) = given {
+fn find_binary(explicit: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
+    if let Some(path) = explicit {
         return Ok(path);
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or("target".into(), PathBuf::from);
     let paths = board.targets().map(|triple| target.join(triple).join("release").join(name));
-    let made = |path: &&PathBuf| path.metadata().and_then(|about| about.modified()).ok();
-    let newest = paths.iter().filter(|path| made(path).is_some()).max_by_key(made);
+    let modified = |path: &&PathBuf| path.metadata().and_then(|about| about.modified()).ok();
+    let newest = paths.iter().filter(|path| modified(path).is_some()).max_by_key(modified);
     let Some(path) = newest else {
         let (flag, cpu) = (name.trim_start_matches("bramble-"), board.cpu());
         bail!(
@@ -272,7 +272,7 @@ fn find_binary(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathB
 }
 
 fn build(args: BuildArgs) -> Result<()> {
-    let order = BuildOptions {
+    let options = BuildOptions {
         board: args.board,
         bramble: find_binary(args.bramble, "bramble", args.board)?,
         init: find_binary(args.init, "bramble-init", args.board)?,
@@ -286,7 +286,7 @@ fn build(args: BuildArgs) -> Result<()> {
         release: args.release,
         refresh: args.refresh,
     };
-    let built = build::build(&order, &Progress::steps(build::STEPS))?;
+    let built = build::build(&options, &Progress::steps(build::STEPS))?;
     let bytes = |path: &Path| {
         path.metadata().map(|found| found.len()).context("failed to read the update file's size")
     };
@@ -296,14 +296,14 @@ fn build(args: BuildArgs) -> Result<()> {
             .iter()
             .map(|(name, version)| (name.clone(), version.clone().into()))
             .collect();
-        let told = serde_json::json!({
+        let summary = serde_json::json!({
             "image": built.image, "update": built.update, "version": built.version,
-            "board": order.board.name(), "diskBytes": built.bytes,
+            "board": options.board.name(), "diskBytes": built.bytes,
             "slotBytes": built.slot_bytes, "updateBytes": bytes(&built.update)?, "packages": packages, "notes": built.notes,
         });
-        println!("{told}");
+        println!("{summary}");
     } else {
-        println!("{}: bramble {} for {}", built.image.display(), built.version, order.board.name());
+        println!("{}: bramble {} for {}", built.image.display(), built.version, options.board.name());
         println!("{}: update file for `bramble os update`", built.update.display());
         print_lines(&built.notes);
     }
@@ -322,9 +322,9 @@ impl SettingsArgs {
             let text = std::fs::read_to_string(path)
                 .with_context(|| format!("failed to read {}", path.display()))?;
             let keys = text.lines().map(str::trim).filter(|line| !line.is_empty());
-            let known = ssh_keys.len();
+            let previous_len = ssh_keys.len();
             ssh_keys.extend(keys.map(String::from));
-            if ssh_keys.len() == known {
+            if ssh_keys.len() == previous_len {
                 bail!(
                     "{} contains no key. Pass a public key file such as ~/.ssh/id_ed25519.pub",
                     path.display()
@@ -358,15 +358,15 @@ impl SettingsArgs {
 }
 
 fn configure(args: ConfigureArgs) -> Result<()> {
-    let mut order = args.settings.card_options(args.cluster, args.keys)?;
-    order.settings.unset = args.unset;
-    print_lines(&card::configure(&args.image, order)?);
+    let mut options = args.settings.card_options(args.cluster, args.keys)?;
+    options.settings.unset = args.unset;
+    print_lines(&card::configure(&args.image, options)?);
     Ok(())
 }
 
 fn flash(args: FlashArgs) -> Result<()> {
-    let order = args.settings.card_options(args.cluster, args.keys)?;
-    print_lines(&card::flash(&args.image, &args.device, order)?);
+    let options = args.settings.card_options(args.cluster, args.keys)?;
+    print_lines(&card::flash(&args.image, &args.device, options)?);
     Ok(())
 }
 

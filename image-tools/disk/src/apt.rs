@@ -49,11 +49,11 @@ impl Apt {
         let root = root.canonicalize().with_context(failed_to("resolve", &root))?;
         let lock = packages.join("lock");
         let file = File::create(&lock).with_context(failed_to("write", &lock))?;
-        let alone = Flock::lock(file, FlockArg::LockExclusive);
-        let alone = alone
+        let file_lock = Flock::lock(file, FlockArg::LockExclusive);
+        let file_lock = file_lock
             .map_err(|(_, error)| std::io::Error::from(error))
             .with_context(failed_to("lock", &lock))?;
-        let apt = Apt { root, packages, architecture, refreshed: false, _lock: alone };
+        let apt = Apt { root, packages, architecture, refreshed: false, _lock: file_lock };
         apt.write("state/status", "")?;
         apt.write("sources/own.list", &host_sources(suite)?)?;
         apt.write("apt.conf", &apt.configuration())?;
@@ -100,7 +100,7 @@ impl Apt {
     /// Links the host's archive signing keys into apt's private root.
     fn link_keys(&self) -> Result<(), DiskError> {
         let keys = self.root.join("keys");
-        for (directory, wanted) in [
+        for (directory, pattern) in [
             ("/etc/apt/trusted.gpg.d", ""),
             ("/etc/apt/keyrings", ""),
             ("/usr/share/keyrings", "-archive-"),
@@ -109,7 +109,7 @@ impl Apt {
                 let name = entry.file_name().to_string_lossy().into_owned();
                 let key = name.ends_with(".gpg") || name.ends_with(".asc");
                 let link = keys.join(&name);
-                if key && name.contains(wanted) && !link.exists() {
+                if key && name.contains(pattern) && !link.exists() {
                     symlink(entry.path(), &link).with_context(failed_to("link", &link))?;
                 }
             }
@@ -137,11 +137,11 @@ impl Apt {
     /// once per dependency level, because every invocation reads all package lists.
     fn closure(&self, names: &[&str], libraries: bool) -> Result<BTreeSet<String>, DiskError> {
         let mut found: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
-        let mut asked: Vec<String> = found.iter().cloned().collect();
-        while libraries && !asked.is_empty() && found.len() < CLOSURE_MAX {
+        let mut pending: Vec<String> = found.iter().cloned().collect();
+        while libraries && !pending.is_empty() && found.len() < CLOSURE_MAX {
             let library = |name: &String| name.starts_with("lib") || name.starts_with("zlib");
-            let needed = self.depends(&asked)?.into_iter().filter(library);
-            asked = needed.filter(|name| found.insert(name.clone())).collect();
+            let needed = self.depends(&pending)?.into_iter().filter(library);
+            pending = needed.filter(|name| found.insert(name.clone())).collect();
         }
         Ok(found)
     }
@@ -211,20 +211,20 @@ impl Apt {
         let files: Vec<(String, u64)> = listed
             .lines()
             .filter_map(|line| {
-                let mut words = line.split(' ').skip(1);
-                Some((words.next()?.to_string(), words.next()?.parse().ok()?))
+                let mut fields = line.split(' ').skip(1);
+                Some((fields.next()?.to_string(), fields.next()?.parse().ok()?))
             })
             .collect();
-        let here = |(file, size): &(String, u64)| {
+        let is_cached = |(file, size): &(String, u64)| {
             self.packages.join(file).metadata().is_ok_and(|found| found.len() == *size)
         };
-        if !files.iter().all(here) {
+        if !files.iter().all(is_cached) {
             // apt verifies what it downloads, and skips complete files.
             run(self.command("apt-get").arg("download").args(names))?;
         }
-        if files.len() < names.len() || !files.iter().all(here) {
-            let said = format!("requested {} packages but found {}", names.len(), files.len());
-            return Err(DiskError::Tool { program: "apt-get download".into(), said });
+        if files.len() < names.len() || !files.iter().all(is_cached) {
+            let message = format!("requested {} packages but found {}", names.len(), files.len());
+            return Err(DiskError::Tool { program: "apt-get download".into(), said: message });
         }
         files.iter().map(|(file, _)| self.unpacked(file)).collect()
     }
@@ -247,9 +247,9 @@ impl Apt {
                 }
             }
         }
-        let mut words = stem.splitn(3, '_');
-        let name = words.next().unwrap_or_default().to_string();
-        let version = words.next().unwrap_or_default().replace("%3a", ":");
+        let mut fields = stem.splitn(3, '_');
+        let name = fields.next().unwrap_or_default().to_string();
+        let version = fields.next().unwrap_or_default().replace("%3a", ":");
         Ok(Package { name, version, tree })
     }
 }
@@ -296,12 +296,12 @@ fn sources_of(listed: &str) -> String {
     const DISTRIBUTIONS: [&str; 4] = ["Debian", "Ubuntu", "Raspbian", "Raspberry Pi Foundation"];
     let mut sources = BTreeSet::new();
     for line in listed.lines() {
-        let mut words = line.splitn(4, ' ');
-        let (Some(uri), Some(release), Some("main")) = (words.next(), words.next(), words.next())
+        let mut fields = line.splitn(4, ' ');
+        let (Some(uri), Some(release), Some("main")) = (fields.next(), fields.next(), fields.next())
         else {
             continue;
         };
-        if words.next().is_some_and(|origin| DISTRIBUTIONS.contains(&origin)) {
+        if fields.next().is_some_and(|origin| DISTRIBUTIONS.contains(&origin)) {
             sources.insert(format!("deb {uri} {release} main {FIRMWARE_COMPONENT}\n"));
         }
     }

@@ -377,13 +377,13 @@ impl Board {
 
     /// Returns all modules in the image.
     pub fn modules(self) -> impl Iterator<Item = &'static str> {
-        let own = match self {
+        let board_modules = match self {
             Board::Pi => [ON_DEMAND_PI, &[]],
             Board::Pi5 => [ON_DEMAND_PI_5, &[]],
             Board::Arm64Uefi => [ON_DEMAND_PC, ON_DEMAND_ARM],
             Board::X86 => [ON_DEMAND_PC, ON_DEMAND_X86],
         };
-        let late = [CONTAINERS, ON_DEMAND].into_iter().chain(own).flatten().copied();
+        let late = [CONTAINERS, ON_DEMAND].into_iter().chain(board_modules).flatten().copied();
         self.first_modules().chain(self.storage_modules()).chain(late)
     }
 
@@ -398,7 +398,7 @@ impl Board {
 
     /// Returns the kernel command line without the slot. PID 1 writes to the last console.
     pub fn kernel_cmdline(self) -> String {
-        let own = match self {
+        let board_args = match self {
             Board::Pi => "console=tty1 console=ttyS1,115200 cgroup_enable=memory",
             Board::Pi5 => "console=tty1 console=ttyAMA10,115200 cgroup_enable=memory",
             Board::Arm64Uefi => "console=tty0 console=ttyAMA0",
@@ -408,6 +408,6 @@ impl Board {
         };
         // `cryptomgr.notests` skips the cipher self-tests that the distribution's kernel would run
         // on every boot.
-        format!("{own} panic=10 cryptomgr.notests ro quiet loglevel=4")
+        format!("{board_args} panic=10 cryptomgr.notests ro quiet loglevel=4")
     }
 }

@@ -31,12 +31,12 @@ const STDERR_BYTES_MAX: u64 = 2000;
 ///
 /// # Errors
 /// The given path is not an executable.
-pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
+pub fn find_binary(explicit: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 1 != 0)
     };
     // Scripts pass an empty path to mean that no binary was given.
-    if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
+    if let Some(path) = explicit.filter(|path| !path.as_os_str().is_empty()) {
         if is_program(&path.to_path_buf()) {
             // Use an absolute path, because a bare file name would be looked up in PATH.
             let path = fs::canonicalize(path)
@@ -49,14 +49,14 @@ pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
         );
         return Err(DiskError::Refused(text));
     }
-    let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.join(PROGRAM)));
-    let here = env::current_dir().unwrap_or_default();
-    let built = here
+    let sibling = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(PROGRAM)));
+    let cwd = env::current_dir().unwrap_or_default();
+    let built = cwd
         .ancestors()
         .find_map(|top| fs::read_to_string(top.join(BUILT)).ok().map(|path| top.join(path.trim())));
     let paths = env::var_os("PATH").unwrap_or_default();
     let found = env::split_paths(&paths).map(|directory| directory.join(PROGRAM));
-    Ok(beside.into_iter().chain(built).chain(found).find(is_program))
+    Ok(sibling.into_iter().chain(built).chain(found).find(is_program))
 }
 
 /// Validates the settings with bramble now, because the node would reject them at boot, when nobody
@@ -64,22 +64,22 @@ pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
 ///
 /// # Errors
 /// bramble rejects a setting or cannot be started.
-pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError> {
+pub fn check(explicit: Option<&Path>, settings: &Settings) -> Result<(), DiskError> {
     // Validate only these settings, because the others may depend on values already on the card.
-    let told = Settings {
+    let config = Settings {
         token: settings.token.clone(),
         attributes: settings.attributes.clone(),
         bramble: settings.bramble.clone(),
         ..Settings::default()
     };
     // Malformed settings are rejected later, with their line number in the image's config file.
-    let Ok(told) = told.apply("") else { return Ok(()) };
-    let text = NodeConfig::parse(&told).0.for_bramble();
+    let Ok(config) = config.apply("") else { return Ok(()) };
+    let text = NodeConfig::parse(&config).0.for_bramble();
     if text.is_empty() {
         return Ok(());
     }
-    let Some(program) = find_binary(given)? else { return Ok(()) };
-    let mut command = tool(&program.to_string_lossy());
+    let Some(binary) = find_binary(explicit)? else { return Ok(()) };
+    let mut command = tool(&binary.to_string_lossy());
     command.args(["up", "--print-config", "--config", INPUT]);
     // Do not let the user's environment variables affect the node's settings.
     for (name, _) in env::vars_os() {
@@ -87,24 +87,24 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
             command.env_remove(name);
         }
     }
-    let who = program.display();
-    let (status, said) = run_with_input(&mut command, &text)
+    let who = binary.display();
+    let (status, stderr) = run_with_input(&mut command, &text)
         .with_context(|| format!("failed to validate the settings with {who}"))?;
     if status.is_some_and(|status| status.success()) {
         return Ok(());
     }
-    let said = said.trim().trim_start_matches("bramble: ");
-    let said = said.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
+    let stderr = stderr.trim().trim_start_matches("bramble: ");
+    let stderr = stderr.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
     Err(DiskError::Refused(match status {
         None => {
             format!("{who} did not validate the settings within {} s", RESPONSE_TIMEOUT.as_secs())
         }
-        Some(status) if said.is_empty() => {
+        Some(status) if stderr.is_empty() => {
             format!("{who} failed ({status}) while validating the settings")
         }
         Some(_) => {
             format!(
-                "invalid settings: {said} (validated by {who}; use --bramble to choose \
+                "invalid settings: {stderr} (validated by {who}; use --bramble to choose \
                  another binary)"
             )
         }
@@ -118,20 +118,20 @@ fn run_with_input(command: &mut Command, text: &str) -> io::Result<(Option<ExitS
     let mut child = command.spawn()?;
     let (input, errors, text) = (child.stdin.take(), child.stderr.take(), text.to_string());
     let reader = thread::spawn(move || {
-        let mut said = Vec::new();
+        let mut stderr = Vec::new();
         // The child may exit before reading all input, so rely on its exit status instead.
         let _ = input.map(|mut input| input.write_all(text.as_bytes()));
         if let Some(mut errors) = errors {
-            let _ = (&mut errors).take(STDERR_BYTES_MAX).read_to_end(&mut said);
+            let _ = (&mut errors).take(STDERR_BYTES_MAX).read_to_end(&mut stderr);
             let _ = io::copy(&mut errors, &mut io::sink());
         }
-        said
+        stderr
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     let status = loop {
         match child.try_wait()? {
             Some(status) => break Some(status),
-            None if begun.elapsed() < RESPONSE_TIMEOUT => thread::sleep(POLL_INTERVAL),
+            None if started.elapsed() < RESPONSE_TIMEOUT => thread::sleep(POLL_INTERVAL),
             None => {
                 child.kill()?;
                 child.wait()?;
@@ -139,8 +139,8 @@ fn run_with_input(command: &mut Command, text: &str) -> io::Result<(Option<ExitS
             }
         }
     };
-    let said = reader.join().unwrap_or_default();
-    Ok((status, String::from_utf8_lossy(&said).into_owned()))
+    let stderr = reader.join().unwrap_or_default();
+    Ok((status, String::from_utf8_lossy(&stderr).into_owned()))
 }
 
 #[cfg(test)]
@@ -150,33 +150,33 @@ mod tests {
     #[test]
     fn invalid_settings_are_rejected_before_flashing() {
         let dir = tempfile::tempdir().unwrap();
-        let program = dir.path().join("bramble");
+        let binary = dir.path().join("bramble");
         fs::write(
-            &program,
+            &binary,
             "#!/bin/sh\n[ \"$*\" = 'up --print-config --config /dev/stdin' ] || exit 3\n\
              text=$(cat)\ncase $text in *lots*) echo 'bramble: a is \"lots\" (/dev/stdin): write a \
              time' >&2; exit 1;; esac\n",
         )
         .unwrap();
-        let said = super::find_binary(Some(&program)).unwrap_err().to_string();
-        assert!(said.contains("is not an executable"), "{said}");
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        let found = super::find_binary(Some(&program)).unwrap();
-        assert_eq!(found, Some(program.canonicalize().unwrap()));
+        let error = super::find_binary(Some(&binary)).unwrap_err().to_string();
+        assert!(error.contains("is not an executable"), "{error}");
+        fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
+        let found = super::find_binary(Some(&binary)).unwrap();
+        assert_eq!(found, Some(binary.canonicalize().unwrap()));
         let with = |value: &str| Settings {
             bramble: vec![("agent-timeout".into(), value.into())],
             ..Settings::default()
         };
-        let check = |settings: &Settings| check(Some(&program), settings);
+        let check = |settings: &Settings| check(Some(&binary), settings);
         assert!(check(&with("90s")).is_ok());
-        let said = check(&with("lots")).unwrap_err().to_string();
-        assert!(said.starts_with("invalid settings: a is \"lots\": write a time"), "{said}");
+        let error = check(&with("lots")).unwrap_err().to_string();
+        assert!(error.starts_with("invalid settings: a is \"lots\": write a time"), "{error}");
         // `gateway` depends on settings on the card and is not passed to bramble.
         let gateway = Some("192.168.1.1".to_string());
         assert!(check(&Settings { gateway, ..with("90s") }).is_ok());
-        fs::write(&program, "#!/bin/sh\nkill -9 $$\n").unwrap();
-        let said = check(&with("90s")).unwrap_err().to_string();
-        assert!(said.contains("failed (signal: 9"), "{said}");
+        fs::write(&binary, "#!/bin/sh\nkill -9 $$\n").unwrap();
+        let error = check(&with("90s")).unwrap_err().to_string();
+        assert!(error.contains("failed (signal: 9"), "{error}");
         // bramble is not run if there are no settings for it to validate.
         let nothing = Path::new("/nothing");
         assert!(super::check(Some(nothing), &Settings::default()).is_ok());

@@ -75,10 +75,10 @@ pub struct BuildOutput {
 ///
 /// # Errors
 /// An input is missing or unreadable, or a host tool failed. No partial image is left behind.
-pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, DiskError> {
-    check_output(&order.output)?;
-    let update = order.output.with_extension("update");
-    if update == order.output {
+pub fn build(options: &BuildOptions, progress: &Progress) -> Result<BuildOutput, DiskError> {
+    check_output(&options.output)?;
+    let update = options.output.with_extension("update");
+    if update == options.output {
         let text = format!(
             "{} is reserved for the update file. Choose another output name",
             update.display()
@@ -86,8 +86,8 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
         return Err(DiskError::Refused(text));
     }
     check_output(&update)?;
-    for input in order.preload.iter().chain([&order.bramble, &order.init]) {
-        if [&update, &order.output].contains(&input) {
+    for input in options.preload.iter().chain([&options.bramble, &options.init]) {
+        if [&update, &options.output].contains(&input) {
             let text = format!(
                 "{} is an input of this build. Choose another path with -o",
                 input.display()
@@ -95,27 +95,27 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
             return Err(DiskError::Refused(text));
         }
     }
-    check_programs(order)?;
-    tool::check(&required_tools(order))?;
-    order.release.as_deref().map_or(Ok(()), check_release)?;
-    data::check(&order.preload)?;
-    check_size(order)?;
-    fs::create_dir_all(&order.cache).with_context(failed_to("create", &order.cache))?;
-    let work = WorkDir::new(&order.cache)?;
+    check_programs(options)?;
+    tool::check(&required_tools(options))?;
+    options.release.as_deref().map_or(Ok(()), check_release)?;
+    data::check(&options.preload)?;
+    check_size(options)?;
+    fs::create_dir_all(&options.cache).with_context(failed_to("create", &options.cache))?;
+    let work = WorkDir::new(&options.cache)?;
     let parts =
-        fetch_parts(order.board, &order.cache, order.pi_files.as_deref(), order.refresh, progress)?;
+        fetch_parts(options.board, &options.cache, options.pi_files.as_deref(), options.refresh, progress)?;
     progress.step("building the root file system");
-    let (slot, version, notes) = build_slot(order, &parts, &work)?;
+    let (slot, version, notes) = build_slot(options, &parts, &work)?;
     let raw = work.path("disk");
     progress.step("writing the partitions");
-    let (written, bytes) = write_disk(order, &parts, &slot, &work, &raw)?;
+    let (written, bytes) = write_disk(options, &parts, &slot, &work, &raw)?;
     progress.step("writing the update");
-    let made = work.path("update");
+    let update_path = work.path("update");
     let slot = partitions(layout::DATA_BYTES)[1].1.start;
-    update::write(order.board, &version, (&raw, slot, written), &made)?;
+    update::write(options.board, &version, (&raw, slot, written), &update_path)?;
     progress.step("writing the image");
-    move_into_place(&made, &update)?;
-    let converted = order.format.convert(&raw, &order.output, &work);
+    move_into_place(&update_path, &update)?;
+    let converted = options.format.convert(&raw, &options.output, &work);
     if converted.is_err() {
         // Without its image, the update file could be mistaken for the output of an earlier build.
         let _ = fs::remove_file(&update);
@@ -124,7 +124,7 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
     let packages = parts.packages;
     Ok(BuildOutput {
         version,
-        image: order.output.clone(),
+        image: options.output.clone(),
         update,
         bytes,
         slot_bytes: written.used,
@@ -134,44 +134,44 @@ pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, D
 }
 
 /// Returns the host tools that the build needs.
-fn required_tools(order: &BuildOptions) -> Vec<&'static str> {
+fn required_tools(options: &BuildOptions) -> Vec<&'static str> {
     let mut programs = vec!["mksquashfs", "mke2fs"];
     // A Pi needs no boot loader besides its firmware.
-    if !order.board.is_pi() {
+    if !options.board.is_pi() {
         programs.push("grub-mkimage");
     }
-    if order.format != Format::Raw {
+    if options.format != Format::Raw {
         programs.push(QEMU_IMG);
     }
     programs
 }
 
 /// Validates the inputs before the slow download starts.
-fn check_programs(order: &BuildOptions) -> Result<(), DiskError> {
-    for (path, flag) in [(&order.bramble, "--bramble"), (&order.init, "--init")] {
+fn check_programs(options: &BuildOptions) -> Result<(), DiskError> {
+    for (path, flag) in [(&options.bramble, "--bramble"), (&options.init, "--init")] {
         let bytes = fs::read(path).with_context(failed_to("read", path))?;
-        let shown = path.display();
+        let display_path = path.display();
         let machine = Elf::new(&bytes).and_then(|elf| elf.machine());
-        if machine != Ok(order.board.elf_machine()) {
-            let (board, cpu) = (order.board.name(), order.board.cpu());
+        if machine != Ok(options.board.elf_machine()) {
+            let (board, cpu) = (options.board.name(), options.board.cpu());
             let text = format!(
-                "{shown} is not an executable for {board}. Pass {flag} a binary built \
+                "{display_path} is not an executable for {board}. Pass {flag} a binary built \
                      for {cpu}"
             );
             return Err(DiskError::Refused(text));
         }
         if Elf::new(&bytes).and_then(|elf| elf.needed()).is_ok_and(|needed| !needed.is_empty()) {
             let text = format!(
-                "{shown} is dynamically linked and cannot run on a node. Pass {flag} a \
+                "{display_path} is dynamically linked and cannot run on a node. Pass {flag} a \
                  static binary"
             );
             return Err(DiskError::Refused(text));
         }
     }
-    let for_pi = [("--pi-files", &order.pi_files), ("--firmware", &order.firmware)];
+    let for_pi = [("--pi-files", &options.pi_files), ("--firmware", &options.firmware)];
     for (flag, directory) in for_pi {
         match directory {
-            Some(_) if order.board != Board::Pi => {
+            Some(_) if options.board != Board::Pi => {
                 return Err(DiskError::Refused(format!("{flag} requires --board pi")));
             }
             Some(path) if !path.is_dir() => {
@@ -199,50 +199,50 @@ fn check_release(name: &str) -> Result<(), DiskError> {
     Err(DiskError::Refused(text))
 }
 
-fn check_size(order: &BuildOptions) -> Result<(), DiskError> {
-    let least = partitions(data::size(&order.preload)?)[3].1.end;
-    match order.size.filter(|bytes| *bytes < least) {
+fn check_size(options: &BuildOptions) -> Result<(), DiskError> {
+    let min_bytes = partitions(data::size(&options.preload)?)[3].1.end;
+    match options.size.filter(|bytes| *bytes < min_bytes) {
         None => Ok(()),
         Some(_) => Err(DiskError::Refused(format!(
             "--size is too small for the image's partitions. Use at least {}M or omit it",
-            least.div_ceil(1 << 20)
+            min_bytes.div_ceil(1 << 20)
         ))),
     }
 }
 
 /// Returns the slot's files, the version derived from them, and warnings for the user.
 fn build_slot(
-    order: &BuildOptions,
+    options: &BuildOptions,
     parts: &Parts,
     work: &WorkDir,
 ) -> Result<(Volume, String, Vec<String>), DiskError> {
-    let board = order.board;
-    let initramfs = initramfs::make(board, &order.init, &parts.modules, &parts.modules_directory)?;
+    let board = options.board;
+    let initramfs = initramfs::make(board, &options.init, &parts.modules, &parts.modules_directory)?;
     let kernel = fs::read(&parts.kernel).with_context(failed_to("read", &parts.kernel))?;
     // An ARM kernel is not self-extracting, but boot loaders can decompress it. Compression reduces
     // the data read from a slow SD card.
-    let packed = kernel.starts_with(&[0x1f, 0x8b]) || board == Board::X86;
-    let kernel = if packed { kernel } else { initramfs::gzip(&kernel) };
+    let compressed = kernel.starts_with(&[0x1f, 0x8b]) || board == Board::X86;
+    let kernel = if compressed { kernel } else { initramfs::gzip(&kernel) };
     let mut digest = Sha256::new();
     for bytes in [&initramfs, &kernel] {
         digest.update(Sha256::digest(bytes));
     }
-    let bramble = fs::read(&order.bramble).with_context(failed_to("read", &order.bramble))?;
+    let bramble = fs::read(&options.bramble).with_context(failed_to("read", &options.bramble))?;
     digest.update(Sha256::digest(&bramble));
     for (name, version) in &parts.packages {
         digest.update(format!("{name} {version}\n"));
     }
     let digits = hex::encode(digest.finalize());
-    let own = || format!("{}-{}", env!("CARGO_PKG_VERSION"), &digits[..VERSION_DIGITS]);
-    let version = order.release.clone().unwrap_or_else(own);
+    let default_version = || format!("{}-{}", env!("CARGO_PKG_VERSION"), &digits[..VERSION_DIGITS]);
+    let version = options.release.clone().unwrap_or_else(default_version);
     let (tree, notes) = root::tree(&root::Parts {
         board,
-        bramble: &order.bramble,
-        init: &order.init,
+        bramble: &options.bramble,
+        init: &options.init,
         version: &version,
         packages: &parts.programs,
         firmware: &parts.firmware,
-        more_firmware: order.firmware.as_deref(),
+        more_firmware: options.firmware.as_deref(),
         busybox: &parts.busybox,
         ca_certificates: &parts.ca_certificates,
         modules: &parts.modules,
@@ -291,14 +291,14 @@ fn partitions(data: u64) -> [(u8, std::ops::Range<u64>); 4] {
 }
 
 fn write_disk(
-    order: &BuildOptions,
+    options: &BuildOptions,
     parts: &Parts,
     slot: &Volume,
     work: &WorkDir,
     path: &Path,
 ) -> Result<(VolumeSize, u64), DiskError> {
-    let [config, a, b, data] = partitions(data::size(&order.preload)?);
-    let bytes = order.size.unwrap_or(data.1.end).next_multiple_of(SECTOR_BYTES);
+    let [config, a, b, data] = partitions(data::size(&options.preload)?);
+    let bytes = options.size.unwrap_or(data.1.end).next_multiple_of(SECTOR_BYTES);
     let mut disk = File::create_new(path).with_context(failed_to("write", path))?;
     disk.set_len(bytes).with_context(failed_to("write", path))?;
     let mut volume = |number: &(u8, std::ops::Range<u64>), volume: &Volume, name: &str| {
@@ -307,13 +307,13 @@ fn write_disk(
         let bytes = number.1.end - number.1.start;
         volume.write(&mut disk, bytes).with_context(|| format!("failed to write partition {name}"))
     };
-    let bios = (order.board == Board::X86).then(|| grub::bios(&parts.firmware, work.top()));
+    let bios = (options.board == Board::X86).then(|| grub::bios(&parts.firmware, work.top()));
     let bios = bios.transpose()?;
-    volume(&config, &first_partition(order, parts, work)?, layout::CONFIG_LABEL)?;
+    volume(&config, &first_partition(options, parts, work)?, layout::CONFIG_LABEL)?;
     let written = volume(&a, slot, layout::SLOT_A_LABEL)?;
     volume(&b, &Volume::new(layout::SLOT_B_LABEL), layout::SLOT_B_LABEL)?;
     let file_system = work.path("data.ext4");
-    data::make(work.top(), &file_system, data.1.end - data.1.start, &order.preload)?;
+    data::make(work.top(), &file_system, data.1.end - data.1.start, &options.preload)?;
     copy_into(&file_system, &mut disk, data.1.start)?;
     let table = [config, a, b, data].map(|(kind, bytes)| Partition::new(kind, bytes));
     let mut found = Vec::new();
@@ -322,7 +322,7 @@ fn write_disk(
     }
     let table: [Partition; 4] = found.try_into().expect("the table has four partitions");
     let code = bios.as_ref().map_or(&[][..], |bios| &bios.code);
-    let first = mbr::write(code, order.board.disk_signature(), &table);
+    let first = mbr::write(code, options.board.disk_signature(), &table);
     let core = bios.as_ref().map_or(&[][..], |bios| &bios.core);
     disk.seek(SeekFrom::Start(0))
         .and_then(|_| disk.write_all(&first))
@@ -333,7 +333,7 @@ fn write_disk(
 }
 
 fn first_partition(
-    order: &BuildOptions,
+    options: &BuildOptions,
     parts: &Parts,
     work: &WorkDir,
 ) -> Result<Volume, DiskError> {
@@ -346,9 +346,9 @@ fn first_partition(
             first.add(layout::AUTOBOOT_FILE, Content::Bytes(choice));
         }
         None => {
-            let (path, program) = grub::uefi(order.board, &parts.firmware, work.top())?;
-            first.add(path, Content::Bytes(program));
-            let text = grub::configuration(order.board);
+            let (path, binary) = grub::uefi(options.board, &parts.firmware, work.top())?;
+            first.add(path, Content::Bytes(binary));
+            let text = grub::configuration(options.board);
             first.add(layout::GRUB_CONFIG_FILE, Content::Bytes(text.into_bytes()));
             let choice = boot::write_grub(None, boot::BootChoice::permanent(Slot::A));
             let choice = choice.expect("two slots fit into an empty block");

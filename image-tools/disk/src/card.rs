@@ -29,8 +29,8 @@ pub struct CardOptions {
 /// # Errors
 /// No settings were given, the keys or the card are missing, or the settings are invalid. Nothing
 /// is modified in these cases.
-pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
-    let CardOptions { mut settings, cluster, keys, bramble } = order;
+pub fn configure(path: &Path, options: CardOptions) -> Result<Vec<String>, DiskError> {
+    let CardOptions { mut settings, cluster, keys, bramble } = options;
     match &cluster {
         Some(name) if settings.token.is_none() => {
             ClusterKeys::new(name, &keys).apply_token(&mut settings)?
@@ -43,19 +43,19 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
     }
     bramble::check(bramble.as_deref(), &settings)?;
     let target = Target::existing(path)?;
-    if let (Some(token), Some(held)) = (&settings.token, target.bootstrap_file())
-        && token_of(&held) != *token
+    if let (Some(token), Some(existing)) = (&settings.token, target.bootstrap_file())
+        && token_of(&existing) != *token
     {
         return Err(DiskError::Refused(format!(
             "{} is set up to bootstrap cluster {} and would not start with another \
              cluster's token. Reflash it with `bramble-image flash`",
             path.display(),
-            cluster_name_of(&held)
+            cluster_name_of(&existing)
         )));
     }
     target.change(&Changes { settings, bootstrap_file: None })?;
-    let told = [format!("{}: settings written", path.display())];
-    Ok(told.into_iter().chain(missing_token_warning(&target)).collect())
+    let messages = [format!("{}: settings written", path.display())];
+    Ok(messages.into_iter().chain(missing_token_warning(&target)).collect())
 }
 
 /// Writes an image to an SD card that joins or bootstraps the requested cluster. Returns messages
@@ -64,58 +64,58 @@ pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskErr
 /// # Errors
 /// If the image, keys or card are missing or invalid, nothing is written. If a write fails, the
 /// card is left unbootable.
-pub fn flash(image: &Path, device: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
-    let mut changes = Changes { settings: order.settings, bootstrap_file: None };
+pub fn flash(image: &Path, device: &Path, options: CardOptions) -> Result<Vec<String>, DiskError> {
+    let mut changes = Changes { settings: options.settings, bootstrap_file: None };
     let image = Image::open(image)?;
     let mut target = Target::open(device)?;
-    let shown = device.display().to_string();
-    let held = target.bootstrap_file();
-    let cluster = order.cluster.unwrap_or_default();
+    let display_path = device.display().to_string();
+    let existing = target.bootstrap_file();
+    let cluster = options.cluster.unwrap_or_default();
     let part = if cluster.is_empty() {
         None
     } else {
-        Some(ClusterKeys::new(&cluster, &order.keys).assign(
-            &shown,
-            held.as_deref(),
+        Some(ClusterKeys::new(&cluster, &options.keys).assign(
+            &display_path,
+            existing.as_deref(),
             &mut changes,
         )?)
     };
-    let founding = match &part {
-        Some(CardRole::Bootstraps(founding)) => Some(founding),
+    let bootstrap = match &part {
+        Some(CardRole::Bootstraps(bootstrap)) => Some(bootstrap),
         _ => None,
     };
-    let lost = held.filter(|_| founding.is_none_or(|founding| !founding.is_reflash));
-    let lost = lost.and_then(|held| OverwrittenBootstrap::new(&held, &order.keys, &shown));
+    let lost = existing.filter(|_| bootstrap.is_none_or(|bootstrap| !bootstrap.is_reflash));
+    let lost = lost.and_then(|existing| OverwrittenBootstrap::new(&existing, &options.keys, &display_path));
     // The new bootstrap file replaces an earlier one for a cluster of the same name.
-    let lost = lost.filter(|lost| founding.is_none() || lost.cluster != cluster);
-    bramble::check(order.bramble.as_deref(), &changes.settings)?;
+    let lost = lost.filter(|lost| bootstrap.is_none() || lost.cluster != cluster);
+    bramble::check(options.bramble.as_deref(), &changes.settings)?;
     let ready = flash::check(&image, &target, &changes)?;
-    founding.map_or(Ok(()), BootstrapWrite::begin)?;
+    bootstrap.map_or(Ok(()), BootstrapWrite::begin)?;
     lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::begin)?;
     let written = flash::write(&ready, &mut target, &changes, false)?;
     lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
-    founding.map_or(Ok(()), BootstrapWrite::placed)?;
-    let mut told = vec![format!("{shown}: {} bytes written and verified", written.finish()?.bytes)];
+    bootstrap.map_or(Ok(()), BootstrapWrite::placed)?;
+    let mut messages = vec![format!("{display_path}: {} bytes written and verified", written.finish()?.bytes)];
     match part {
-        Some(CardRole::Bootstraps(founding)) => {
-            founding.done()?;
-            told.push(format!("This card bootstraps cluster {cluster}."));
+        Some(CardRole::Bootstraps(bootstrap)) => {
+            bootstrap.done()?;
+            messages.push(format!("This card bootstraps cluster {cluster}."));
         }
         Some(CardRole::Joins(other)) => {
-            told.push(format!("This card joins cluster {cluster}: {other}."))
+            messages.push(format!("This card joins cluster {cluster}: {other}."))
         }
         None => {}
     }
-    told.extend(lost.map(|lost| lost.to_string()));
-    told.extend(missing_token_warning(&target));
-    told.push(next_steps(&target.settings().unwrap_or_default()));
-    Ok(told)
+    messages.extend(lost.map(|lost| lost.to_string()));
+    messages.extend(missing_token_warning(&target));
+    messages.push(next_steps(&target.settings().unwrap_or_default()));
+    Ok(messages)
 }
 
 /// Returns instructions for the user's next steps.
 fn next_steps(node: &NodeConfig) -> String {
     let port = node.api_port();
-    let named = node
+    let with_name = node
         .hostname
         .as_ref()
         .map(|name| format!(", and it will be reachable at http://{name}.local:{port}"));
@@ -123,7 +123,7 @@ fn next_steps(node: &NodeConfig) -> String {
         "Insert the card and power on the node. The node writes its address to {} on the \
          card's first partition{}.",
         layout::STATUS_FILE,
-        named.unwrap_or_default()
+        with_name.unwrap_or_default()
     );
     if !node.has_open_api() {
         text += " The API requires authentication: the console and that file show a setup code \
@@ -155,10 +155,10 @@ mod tests {
         image(&path("x.img"));
         for (name, token) in [("home", "BRAMBLE-1-ab-cd"), ("other", "BRAMBLE-1-ef-gh")] {
             fs::write(path(&format!("{name}.token")), token).unwrap();
-            let founding = format!("name: {name}\ntoken: {token}\n");
-            fs::write(path(&format!("{name}.founding")), founding).unwrap();
+            let bootstrap_file = format!("name: {name}\ntoken: {token}\n");
+            fs::write(path(&format!("{name}.founding")), bootstrap_file).unwrap();
         }
-        let order = |cluster: &str, role: &str| CardOptions {
+        let options = |cluster: &str, role: &str| CardOptions {
             settings: Settings { role: Some(role.into()), ..Settings::default() },
             cluster: Some(cluster.to_string()).filter(|name| !name.is_empty()),
             keys: dir.path().into(),
@@ -166,10 +166,10 @@ mod tests {
             bramble: Some("/bin/true".into()),
         };
         let flash = |card: &str, cluster: &str, role: &str| {
-            let told = flash(&path("x.img"), &path(card), order(cluster, role)).unwrap();
-            let (next, told) = told.split_last().unwrap();
+            let messages = flash(&path("x.img"), &path(card), options(cluster, role)).unwrap();
+            let (next, messages) = messages.split_last().unwrap();
             assert!(next.contains("power on") && next.contains("--open-api"), "{next}");
-            told[1..].join(" ")
+            messages[1..].join(" ")
         };
         let founds = "This card bootstraps cluster home.";
         let lost = "Cluster home no longer has a bootstrap card: flash another card with --cluster \
@@ -178,9 +178,9 @@ mod tests {
         assert!(flash("b", "home", "auto").contains("/a bootstraps it"));
         assert_eq!(flash("a", "", "auto"), lost);
         assert_eq!(flash("b", "home", "auto"), founds);
-        let configure = |card: &str, cluster| configure(&path(card), order(cluster, "agent"));
-        let said = configure("b", "other").unwrap_err().to_string();
-        assert!(said.contains("is set up to bootstrap cluster home"), "{said}");
+        let configure = |card: &str, cluster| configure(&path(card), options(cluster, "agent"));
+        let error = configure("b", "other").unwrap_err().to_string();
+        assert!(error.contains("is set up to bootstrap cluster home"), "{error}");
         assert!(flash("b", "home", "agent").ends_with(lost));
         assert!(configure("a", "").unwrap()[1].contains("an agent without a token"));
         assert_eq!(configure("a", "other").unwrap().len(), 1);

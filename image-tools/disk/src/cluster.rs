@@ -77,8 +77,8 @@ impl ClusterKeys {
         ClusterKeys { name: name.into(), directory: directory.into() }
     }
 
-    fn path(&self, end: &str) -> PathBuf {
-        self.directory.join(format!("{}.{end}", self.name))
+    fn path(&self, extension: &str) -> PathBuf {
+        self.directory.join(format!("{}.{extension}", self.name))
     }
 
     fn read(&self, path: &Path) -> Result<String, DiskError> {
@@ -103,7 +103,7 @@ impl ClusterKeys {
         Ok(())
     }
 
-    /// Adds the cluster's keys to `changes`; the first card bootstraps the cluster. `held` is the
+    /// Adds the cluster's keys to `changes`; the first card bootstraps the cluster. `existing` is the
     /// bootstrap file already on the card.
     ///
     /// # Errors
@@ -111,7 +111,7 @@ impl ClusterKeys {
     pub fn assign(
         &self,
         card: &str,
-        held: Option<&[u8]>,
+        existing: Option<&[u8]>,
         changes: &mut Changes,
     ) -> Result<CardRole, DiskError> {
         self.apply_token(&mut changes.settings)?;
@@ -121,14 +121,14 @@ impl ClusterKeys {
             ));
         }
         let path = self.path("founding");
-        let founding = self.read(&path)?;
+        let bootstrap_file = self.read(&path)?;
         let file = File::open(&path).with_context(failed_to("open", &path))?;
         let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
             return Ok(CardRole::Joins(
                 "the card that is being written right now bootstraps it".into(),
             ));
         };
-        let held = held.filter(|held| token_of(held) == token_of(founding.as_bytes()));
+        let existing = existing.filter(|existing| token_of(existing) == token_of(bootstrap_file.as_bytes()));
         let mark = self.path("founded");
         if let Ok(text) = fs::read_to_string(&mark) {
             let (state, device) = RecordState::read(&text);
@@ -143,7 +143,7 @@ impl ClusterKeys {
             }
             // If the record was deleted and two cards have the bootstrap file, only the most
             // recently flashed card counts.
-            if held.is_none_or(|held| line(held, CARD) != line(text.as_bytes(), CARD)) {
+            if existing.is_none_or(|existing| line(existing, CARD) != line(text.as_bytes(), CARD)) {
                 let card = match device.as_str() {
                     "" => "another card".to_string(),
                     device => format!("the card flashed at {device}"),
@@ -155,7 +155,7 @@ impl ClusterKeys {
             }
         }
         // The other cards join with the token in the bootstrap file.
-        if changes.settings.token != Some(token_of(founding.as_bytes())) {
+        if changes.settings.token != Some(token_of(bootstrap_file.as_bytes())) {
             let text = format!(
                 "{} and {} belong to different clusters, or one is corrupt. Use the pair \
                  that `bramble cluster new {}` created",
@@ -168,24 +168,24 @@ impl ClusterKeys {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let id = format!("{:x}", since.as_nanos());
         changes.bootstrap_file =
-            Some(format!("{}\n{CARD}{id}\n", founding.trim_end()).into_bytes());
+            Some(format!("{}\n{CARD}{id}\n", bootstrap_file.trim_end()).into_bytes());
         let mark = BootstrapRecord { path: mark, card: card.into(), id };
-        Ok(CardRole::Bootstraps(BootstrapWrite { mark, is_reflash: held.is_some(), _lock: lock }))
+        Ok(CardRole::Bootstraps(BootstrapWrite { mark, is_reflash: existing.is_some(), _lock: lock }))
     }
 }
 
 /// Returns the cluster name in a bootstrap file.
-pub fn cluster_name_of(founding: &[u8]) -> String {
-    line(founding, NAME)
+pub fn cluster_name_of(bootstrap_file: &[u8]) -> String {
+    line(bootstrap_file, NAME)
 }
 
 /// Returns the token in a bootstrap file.
-pub fn token_of(founding: &[u8]) -> String {
-    line(founding, TOKEN)
+pub fn token_of(bootstrap_file: &[u8]) -> String {
+    line(bootstrap_file, TOKEN)
 }
 
-fn line(founding: &[u8], beginning: &str) -> String {
-    let text = String::from_utf8_lossy(founding);
+fn line(bootstrap_file: &[u8], beginning: &str) -> String {
+    let text = String::from_utf8_lossy(bootstrap_file);
     let found = text.lines().find_map(|line| line.strip_prefix(beginning));
     found.unwrap_or_default().trim().to_string()
 }
@@ -241,20 +241,20 @@ impl BootstrapRecord {
 }
 
 impl OverwrittenBootstrap {
-    /// Tracks overwriting a card that has the bootstrap file `held`. The keys may be in
+    /// Tracks overwriting a card that has the bootstrap file `existing`. The keys may be in
     /// `directory`. Returns `None` if another card now bootstraps that cluster.
-    pub fn new(held: &[u8], directory: &Path, card: &str) -> Option<OverwrittenBootstrap> {
-        let (cluster, id) = (cluster_name_of(held), line(held, CARD));
+    pub fn new(existing: &[u8], directory: &Path, card: &str) -> Option<OverwrittenBootstrap> {
+        let (cluster, id) = (cluster_name_of(existing), line(existing, CARD));
         let keys = ClusterKeys::new(&cluster, directory);
-        let founding = fs::read(keys.path("founding"));
-        let here = founding.is_ok_and(|founding| token_of(&founding) == token_of(held));
+        let bootstrap_file = fs::read(keys.path("founding"));
+        let same_cluster = bootstrap_file.is_ok_and(|bootstrap_file| token_of(&bootstrap_file) == token_of(existing));
         let path = keys.path("founded");
-        let text = fs::read_to_string(&path).ok().filter(|_| here);
+        let text = fs::read_to_string(&path).ok().filter(|_| same_cluster);
         if text.as_ref().is_some_and(|text| line(text.as_bytes(), CARD) != id) {
             return None;
         }
         let mark = text.map(|_| BootstrapRecord { path, card: card.into(), id });
-        Some(OverwrittenBootstrap { cluster, mark, has_keys: here })
+        Some(OverwrittenBootstrap { cluster, mark, has_keys: same_cluster })
     }
 
     /// Records the start of the write. The card's state is unknown until the write completes.
@@ -347,17 +347,17 @@ mod tests {
     fn one_card_bootstraps_and_the_others_join() {
         let dir = tempfile::tempdir().unwrap();
         let keys = ClusterKeys::new("home", dir.path());
-        let give = |held: Option<&[u8]>| {
+        let give = |existing: Option<&[u8]>| {
             let mut changes = Changes::default();
-            keys.assign("/dev/sdx", held, &mut changes).map(|part| (part, changes))
+            keys.assign("/dev/sdx", existing, &mut changes).map(|part| (part, changes))
         };
         // Also returns the bootstrap file that the card gets.
-        let founds = |held| match give(held).unwrap() {
-            (CardRole::Bootstraps(founding), changes) => {
+        let founds = |existing| match give(existing).unwrap() {
+            (CardRole::Bootstraps(bootstrap), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
                 let holds = changes.bootstrap_file.unwrap();
                 assert!(holds.starts_with(KEY));
-                (founding, holds)
+                (bootstrap, holds)
             }
             (CardRole::Joins(other), _) => panic!("{other}"),
         };
@@ -386,16 +386,16 @@ mod tests {
         // An interrupted write does not use up the bootstrap file. Other cards join during the
         // write.
         drop(founds(None));
-        let (founding, _) = founds(None);
+        let (bootstrap, _) = founds(None);
         assert!(joins().contains("right now"));
-        founding.placed().unwrap();
-        drop(founding);
+        bootstrap.placed().unwrap();
+        drop(bootstrap);
         let unfinished = give(None).err().unwrap().to_string();
         assert!(unfinished.contains("home.founded"), "{unfinished}");
         fs::remove_file(dir.path().join("home.founded")).unwrap();
-        let (founding, first) = founds(None);
-        founding.placed().unwrap();
-        founding.done().unwrap();
+        let (bootstrap, first) = founds(None);
+        bootstrap.placed().unwrap();
+        bootstrap.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // Cards can still join after the cluster's token has been replaced.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
@@ -418,8 +418,8 @@ mod tests {
         lost.begin().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("was not finished"));
         lost.done().unwrap();
-        let (founding, third) = founds(None);
-        founding.done().unwrap();
+        let (bootstrap, third) = founds(None);
+        bootstrap.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // Overwriting any other card does not change the record.
         assert!(

@@ -109,8 +109,8 @@ pub fn change_at<D: Read + Write + Seek>(
     if new != old {
         write(layout::CONFIG_FILE, new.as_bytes())?;
     }
-    if let Some(founding) = &changes.bootstrap_file {
-        write(layout::FOUNDING_FILE, founding)?;
+    if let Some(bootstrap_file) = &changes.bootstrap_file {
+        write(layout::FOUNDING_FILE, bootstrap_file)?;
     }
     editor.finish().with_context(|| format!("failed to write to {name}"))?;
     Ok(())
@@ -166,8 +166,8 @@ mod tests {
         disk.get_mut()[..512].copy_from_slice(&mbr::write(&[], 1, &table));
         disk.get_mut().resize(end as usize, 0);
         let settings = Settings { hostname: Some("pi-1".into()), ..Settings::default() };
-        let founding = Some(b"founding".to_vec());
-        change(&mut disk, "card", &Changes { settings, bootstrap_file: founding }).unwrap();
+        let bootstrap_file = Some(b"founding".to_vec());
+        change(&mut disk, "card", &Changes { settings, bootstrap_file }).unwrap();
         let mut file = |name: &str| read(&mut disk, "card", 1, name).unwrap();
         assert_eq!(file(layout::FOUNDING_FILE), b"founding");
         assert_eq!(file("boot/grub/grubenv"), vec![b'#'; 1024]);

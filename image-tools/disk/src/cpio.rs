@@ -86,14 +86,14 @@ mod tests {
         let listed = String::from_utf8(reader.wait_with_output().unwrap().stdout).unwrap();
         let lines: Vec<Vec<&str>> =
             listed.lines().map(|line| line.split_whitespace().collect()).collect();
-        let shown: Vec<_> = lines.iter().map(|line| (line[0], line[line.len() - 1])).collect();
+        let actual: Vec<_> = lines.iter().map(|line| (line[0], line[line.len() - 1])).collect();
         let expected = [
             ("drwxr-xr-x", "etc"),
             ("-rw-r-----", "etc/name"),
             ("-rwxr-xr-x", "init"),
             ("crw-------", "console"),
         ];
-        assert_eq!(shown, expected, "{listed}");
+        assert_eq!(actual, expected, "{listed}");
         assert!(listed.contains("5001"), "{listed}");
     }
 }

@@ -146,15 +146,15 @@ mod tests {
             archive.append_data(&mut head, name, list.as_bytes()).unwrap();
             archive.into_inner().unwrap()
         };
-        let whole = crate::initramfs::gzip(&archive("manifest.json", "[{}]"));
+        let complete = crate::initramfs::gzip(&archive("manifest.json", "[{}]"));
         for (name, bytes, good) in [
             ("saved.tar", archive("manifest.json", "[{}]"), true),
             ("layout.tar", archive("index.json", r#"{"manifests": [{}]}"#), true),
             ("of-none.tar", archive("manifest.json", "[]"), false),
             ("layout-of-none.tar", archive("index.json", r#"{"manifests": []}"#), false),
             ("of-nothing.tar", archive("index.json", "null"), false),
-            ("packed.tgz", whole.clone(), true),
-            ("cut.tgz", whole[..whole.len() / 2].to_vec(), false),
+            ("packed.tgz", complete.clone(), true),
+            ("cut.tgz", complete[..complete.len() / 2].to_vec(), false),
             ("other.tar", archive("manifest.txt", "[{}]"), false),
             ("passwd", b"root:x:0:0\n".to_vec(), false),
             ("empty", Vec::new(), false),

@@ -68,9 +68,9 @@ impl<'a> Elf<'a> {
         let names = self.section(self.number(62, 2)?)?.offset;
         for section in sections {
             if self.text(names + section.name)? == ".modinfo" {
-                let words = self.slice(section.offset, section.size)?;
-                let words = words.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-                return Ok(words.filter_map(|word| std::str::from_utf8(word).ok()).collect());
+                let entries = self.slice(section.offset, section.size)?;
+                let entries = entries.split(|byte| *byte == 0).filter(|entry| !entry.is_empty());
+                return Ok(entries.filter_map(|entry| std::str::from_utf8(entry).ok()).collect());
             }
         }
         Ok(Vec::new())
@@ -104,8 +104,8 @@ impl<'a> Elf<'a> {
 
     fn slice(&self, at: u64, bytes: u64) -> Result<&'a [u8], NotElf> {
         let end = at.checked_add(bytes).ok_or(NotElf)?;
-        let place = |number: u64| usize::try_from(number).map_err(|_| NotElf);
-        self.bytes.get(place(at)?..place(end)?).ok_or(NotElf)
+        let to_index = |number: u64| usize::try_from(number).map_err(|_| NotElf);
+        self.bytes.get(to_index(at)?..to_index(end)?).ok_or(NotElf)
     }
 }
 
@@ -116,20 +116,20 @@ mod tests {
 
     #[test]
     fn this_test_needs_the_c_library_unless_it_is_static() {
-        let own = std::fs::read(std::env::current_exe().unwrap()).unwrap();
-        let needed = Elf::new(&own).unwrap().needed().unwrap();
+        let exe = std::fs::read(std::env::current_exe().unwrap()).unwrap();
+        let needed = Elf::new(&exe).unwrap().needed().unwrap();
         let loaded = !cfg!(target_feature = "crt-static");
         assert_eq!(needed.iter().any(|name| name.starts_with("libc.so")), loaded, "{needed:?}");
         assert_eq!(needed.iter().any(|name| name.starts_with('/')), loaded, "{needed:?}");
-        assert!(Elf::new(&own).unwrap().modinfo().unwrap().is_empty());
+        assert!(Elf::new(&exe).unwrap().modinfo().unwrap().is_empty());
     }
 
     #[test]
     fn truncated_files_are_rejected() {
-        let own = std::fs::read(std::env::current_exe().unwrap()).unwrap();
+        let exe = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert!(Elf::new(b"#!/bin/sh").is_err());
-        assert_eq!(Elf::new(&own[..100]).unwrap().needed(), Err(NotElf));
-        let mut broken = own[..64].to_vec();
+        assert_eq!(Elf::new(&exe[..100]).unwrap().needed(), Err(NotElf));
+        let mut broken = exe[..64].to_vec();
         broken[32..64].fill(0xff);
         let broken = Elf::new(&broken).unwrap();
         assert_eq!((broken.needed(), broken.modinfo()), (Err(NotElf), Err(NotElf)));

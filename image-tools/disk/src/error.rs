@@ -41,6 +41,6 @@ impl<T> ErrorContext<T> for Result<T, FatError> {
 }
 
 /// Returns a closure that formats `failed to VERB PATH`, for [`ErrorContext`].
-pub fn failed_to<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce() -> String + 'a {
-    move || format!("failed to {verb} {}", path.display())
+pub fn failed_to<'a>(action: &'a str, path: &'a Path) -> impl FnOnce() -> String + 'a {
+    move || format!("failed to {action} {}", path.display())
 }

@@ -56,7 +56,7 @@ impl Image {
         let mut file = File::open(path).with_context(failed_to("open", path))?;
         let mut head = [0; 6];
         let read = file.read(&mut head).with_context(failed_to("read", path))?;
-        let packing = match &head[..read] {
+        let compression = match &head[..read] {
             [0xfd, b'7', b'z', b'X', b'Z', 0] => Compression::Xz,
             [0x1f, 0x8b, ..] => Compression::Gzip,
             [b'Q', b'F', b'I', 0xfb, ..] | [b'K', b'D', b'M', b'V', ..] => {
@@ -65,7 +65,7 @@ impl Image {
             }
             _ => Compression::None,
         };
-        Ok(Image { path: path.into(), compression: packing })
+        Ok(Image { path: path.into(), compression })
     }
 
     /// Returns the size in bytes, or `None` if the image is compressed or its metadata is
@@ -99,10 +99,10 @@ impl Image {
 
     /// Returns the error context for a failed read.
     pub fn read_error_context(&self) -> String {
-        let shown = self.path.display();
+        let display_path = self.path.display();
         match self.compression {
-            Compression::None => format!("failed to read {shown}"),
-            _ => format!("failed to decompress {shown}, which is corrupt or truncated"),
+            Compression::None => format!("failed to read {display_path}"),
+            _ => format!("failed to decompress {display_path}, which is corrupt or truncated"),
         }
     }
 
@@ -162,7 +162,7 @@ impl Target {
             );
             return Err(DiskError::Refused(text));
         }
-        let made = !path.exists();
+        let created = !path.exists();
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(!device);
         if !device {
@@ -182,7 +182,7 @@ impl Target {
             _ => DiskError::Io { doing: failed_to("open", path)(), cause },
         })?;
         let lock = if device { None } else { Some(lock(&file, path)?) };
-        Ok(Target { file, path: path.into(), device, created: made, _lock: lock })
+        Ok(Target { file, path: path.into(), device, created, _lock: lock })
     }
 
     /// Opens an existing image or card that is not in use.
@@ -196,14 +196,14 @@ impl Target {
 
     /// Returns the bootstrap file on this disk.
     pub fn bootstrap_file(&self) -> Option<Vec<u8>> {
-        let shown = self.path.display().to_string();
-        read(&self.file, &shown, layout::CONFIG_PARTITION, layout::FOUNDING_FILE).ok()
+        let display_path = self.path.display().to_string();
+        read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::FOUNDING_FILE).ok()
     }
 
     /// Returns the settings on this disk, as a node would read them.
     pub fn settings(&self) -> Option<NodeConfig> {
-        let shown = self.path.display().to_string();
-        let text = read(&self.file, &shown, layout::CONFIG_PARTITION, layout::CONFIG_FILE).ok()?;
+        let display_path = self.path.display().to_string();
+        let text = read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::CONFIG_FILE).ok()?;
         Some(NodeConfig::read(&text).0)
     }
 
@@ -224,8 +224,8 @@ impl Target {
         let mut bytes = 0;
         #[expect(unsafe_code)]
         // SAFETY: BLKGETSIZE64 writes one u64 through the pointer, and `bytes` outlives the call.
-        let told = unsafe { ioctl::size(self.file.as_raw_fd(), &mut bytes) };
-        told.map_err(io::Error::from).with_context(failed_to("get the size of", &self.path))?;
+        let result = unsafe { ioctl::size(self.file.as_raw_fd(), &mut bytes) };
+        result.map_err(io::Error::from).with_context(failed_to("get the size of", &self.path))?;
         Ok(Some(bytes))
     }
 
@@ -235,8 +235,8 @@ impl Target {
         if self.device {
             #[expect(unsafe_code)]
             // SAFETY: BLKFLSBUF does not access this process's memory.
-            let told = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
-            told.map_err(io::Error::from).with_context(failed_to("flush", &self.path))?;
+            let result = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
+            result.map_err(io::Error::from).with_context(failed_to("flush", &self.path))?;
         }
         Ok(())
     }
@@ -281,17 +281,17 @@ pub fn check<'i>(
         return Err(DiskError::Refused(format!("{} {text}", image.path.display())));
     }
     dry_run(image, &first, changes)?;
-    let room = target.capacity()?;
+    let capacity = target.capacity()?;
     if let Some(bytes) = image.bytes() {
         check_complete(&first, bytes, &image.path.display().to_string())?;
-        if let Some(room) = room.filter(|room| bytes > *room) {
-            let shown = target.path.display();
+        if let Some(capacity) = capacity.filter(|capacity| bytes > *capacity) {
+            let display_path = target.path.display();
             let text =
-                format!("{shown} has {room} bytes, but the image needs {bytes}. Use a larger card");
+                format!("{display_path} has {capacity} bytes, but the image needs {bytes}. Use a larger card");
             return Err(DiskError::Refused(text));
         }
     }
-    Ok(CheckedImage { image, capacity: room })
+    Ok(CheckedImage { image, capacity })
 }
 
 /// Writes the image except its first sector, verifies it and applies the settings. An interrupted
@@ -305,16 +305,16 @@ pub fn write<'t>(
     changes: &Changes,
     hidden: bool,
 ) -> Result<PendingFlash<'t>, DiskError> {
-    let CheckedImage { image, capacity: room } = *ready;
-    let shown = target.path.display().to_string();
+    let CheckedImage { image, capacity } = *ready;
+    let display_path = target.path.display().to_string();
     let bar = |bytes, what| if hidden { Progress::hidden() } else { Progress::bytes(bytes, what) };
     let total = image.bytes().unwrap_or(0);
     target.created = false;
-    let (first, flashed) = copy(image, target, room, &bar(total, "writing"))?;
+    let (first, flashed) = copy(image, target, capacity, &bar(total, "writing"))?;
     target.drop_cache()?;
     verify(target, &first, &flashed, &bar(flashed.bytes, "verifying"))?;
     if !changes.is_empty() {
-        change_at(&target.file, image.config_partition(&first)?, &shown, changes)?;
+        change_at(&target.file, image.config_partition(&first)?, &display_path, changes)?;
         target.file.sync_all().with_context(failed_to("write", &target.path))?;
     }
     Ok(PendingFlash { target, first, flashed })
@@ -338,8 +338,8 @@ fn dry_run(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), Di
 /// Rejects writing an image onto itself, which would destroy the image.
 fn reject_same_file(image: &Image, target: &Target) -> Result<(), DiskError> {
     let source = image.path.metadata().with_context(failed_to("read", &image.path))?;
-    let card = target.file.metadata().with_context(failed_to("read", &target.path))?;
-    if (source.dev(), source.ino()) == (card.dev(), card.ino()) {
+    let destination = target.file.metadata().with_context(failed_to("read", &target.path))?;
+    if (source.dev(), source.ino()) == (destination.dev(), destination.ino()) {
         let text =
             format!("{} is the image itself. Pass the SD card device", target.path.display());
         return Err(DiskError::Refused(text));
@@ -383,7 +383,7 @@ impl PendingFlash<'_> {
 fn copy(
     image: &Image,
     target: &mut Target,
-    room: Option<u64>,
+    capacity: Option<u64>,
     bar: &Progress,
 ) -> Result<([u8; 512], Flashed), DiskError> {
     let mut reader = image.reader()?;
@@ -406,7 +406,7 @@ fn copy(
             part[..512].fill(UNFINISHED);
         }
         bytes += read as u64;
-        if room.is_some_and(|room| bytes > room) {
+        if capacity.is_some_and(|capacity| bytes > capacity) {
             let text = format!("{} is too small for the image", target.path.display());
             return Err(DiskError::Refused(text));
         }
@@ -464,9 +464,9 @@ fn verify(
 }
 
 fn verification_error(target: &Target) -> DiskError {
-    let shown = target.path.display();
+    let display_path = target.path.display();
     let text =
-        format!("verification of {shown} failed: the card is worn out or smaller than it reports");
+        format!("verification of {display_path} failed: the card is worn out or smaller than it reports");
     DiskError::Refused(text)
 }
 

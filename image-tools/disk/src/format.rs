@@ -29,17 +29,17 @@ impl Format {
     /// # Errors
     /// I/O or `qemu-img` failed.
     pub fn convert(self, raw: &Path, output: &Path, work: &WorkDir) -> Result<(), DiskError> {
-        let made = work.path("converted");
+        let temp_path = work.path("converted");
         let options: &[&str] = match self {
             Format::Raw => return move_into_place(raw, output),
             Format::Qcow2 => &["-c", "-O", "qcow2"],
             Format::Vmdk => &["-O", "vmdk", "-o", "subformat=streamOptimized"],
         };
-        run(tool(QEMU_IMG).args(["convert", "-f", "raw"]).args(options).arg(raw).arg(&made))?;
+        run(tool(QEMU_IMG).args(["convert", "-f", "raw"]).args(options).arg(raw).arg(&temp_path))?;
         if self == Format::Vmdk {
-            set_deterministic_cid(raw, &made)?;
+            set_deterministic_cid(raw, &temp_path)?;
         }
-        move_into_place(&made, output)
+        move_into_place(&temp_path, output)
     }
 }
 
@@ -68,12 +68,12 @@ pub fn check_output(output: &Path) -> Result<(), DiskError> {
 ///
 /// # Errors
 /// Writing failed. No partial file is left behind.
-pub fn move_into_place(made: &Path, output: &Path) -> Result<(), DiskError> {
-    if fs::rename(made, output).is_ok() {
+pub fn move_into_place(temp_path: &Path, output: &Path) -> Result<(), DiskError> {
+    if fs::rename(temp_path, output).is_ok() {
         return Ok(());
     }
     let partial = output.with_extension("partial");
-    let copied = fs::copy(made, &partial).and_then(|_| fs::rename(&partial, output));
+    let copied = fs::copy(temp_path, &partial).and_then(|_| fs::rename(&partial, output));
     if copied.is_err() {
         let _ = fs::remove_file(&partial);
     }
@@ -95,9 +95,9 @@ fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
         .with_context(failed_to("open", vmdk))?;
     let mut head = Vec::new();
     (&file).take(HEAD_BYTES).read_to_end(&mut head).with_context(failed_to("read", vmdk))?;
-    let (place, text) = replace_cid(&head, number)
+    let (offset, text) = replace_cid(&head, number)
         .ok_or_else(|| DiskError::Refused("qemu-img wrote a vmdk without CID".into()))?;
-    file.seek(SeekFrom::Start(place as u64))
+    file.seek(SeekFrom::Start(offset as u64))
         .and_then(|_| file.write_all(&text))
         .with_context(failed_to("write", vmdk))
 }
@@ -107,15 +107,15 @@ fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
 /// zeros. Returns `None` if there is no CID or not enough space.
 fn replace_cid(head: &[u8], number: &str) -> Option<(usize, Vec<u8>)> {
     const KEY: &[u8] = b"\nCID=";
-    let place = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
-    let rest = &head[place..];
+    let offset = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
+    let rest = &head[offset..];
     let old = rest.iter().position(|byte| *byte == b'\n')?;
     let end = rest.iter().position(|byte| *byte == 0)?;
     let mut text = [number.as_bytes(), rest.get(old..end)?].concat();
     // If the old number was longer, zeros overwrite the end of the old text.
     text.resize(text.len().max(end), 0);
-    let room = rest[end..].iter().take_while(|byte| **byte == 0).count();
-    (text.len() <= end + room).then_some((place, text))
+    let padding = rest[end..].iter().take_while(|byte| **byte == 0).count();
+    (text.len() <= end + padding).then_some((offset, text))
 }
 
 #[cfg(test)]
@@ -128,8 +128,8 @@ mod tests {
             let text = |number: &str| format!("# x\nversion=1\nCID={number}\nparentCID=ffffffff\n");
             let mut head = text(old).into_bytes();
             head.resize(200, 0);
-            let (place, new) = replace_cid(&head, "0123abcd").unwrap();
-            head[place..place + new.len()].copy_from_slice(&new);
+            let (offset, new) = replace_cid(&head, "0123abcd").unwrap();
+            head[offset..offset + new.len()].copy_from_slice(&new);
             let mut expected = text("0123abcd").into_bytes();
             expected.resize(200, 0);
             assert_eq!(head, expected, "{old}");

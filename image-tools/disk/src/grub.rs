@@ -49,8 +49,8 @@ pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     }
     code[DRIVE_CHECK_AT..DRIVE_CHECK_AT + 2].copy_from_slice(&NOPS);
     let core = image(&directory, "i386-pc", "(,msdos1)/boot/grub", &["biosdisk"], work)?;
-    let room = layout::ALIGN_BYTES - SECTOR_BYTES;
-    if core.len() as u64 > room {
+    let capacity = layout::ALIGN_BYTES - SECTOR_BYTES;
+    if core.len() as u64 > capacity {
         return Err(DiskError::Refused("GRUB does not fit before the first partition".into()));
     }
     Ok(Bios { code, core })
@@ -70,13 +70,13 @@ pub fn uefi(
         _ => ("arm64-efi", "EFI/BOOT/BOOTAA64.EFI"),
     };
     // GRUB prepends the partition that it was loaded from to the prefix.
-    let program = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work)?;
-    Ok((path, program))
+    let binary = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work)?;
+    Ok((path, binary))
 }
 
 fn directory(packages: &[PathBuf], format: &str) -> Result<PathBuf, DiskError> {
-    let mut places = packages.iter().map(|tree| tree.join("usr/lib/grub").join(format));
-    let found = places.find(|place| place.is_dir());
+    let mut candidates = packages.iter().map(|tree| tree.join("usr/lib/grub").join(format));
+    let found = candidates.find(|path| path.is_dir());
     found
         .ok_or_else(|| DiskError::Refused(format!("the packages do not contain GRUB for {format}")))
 }
@@ -88,11 +88,11 @@ fn image(
     more: &[&str],
     work: &Path,
 ) -> Result<Vec<u8>, DiskError> {
-    let made = work.join(format!("grub-{format}"));
+    let output_path = work.join(format!("grub-{format}"));
     let mut command = tool("grub-mkimage");
-    command.arg("-d").arg(directory).args(["-O", format, "-p", prefix]).arg("-o").arg(&made);
+    command.arg("-d").arg(directory).args(["-O", format, "-p", prefix]).arg("-o").arg(&output_path);
     run(command.args(MODULES).args(more))?;
-    fs::read(&made).with_context(failed_to("read", &made))
+    fs::read(&output_path).with_context(failed_to("read", &output_path))
 }
 
 /// Returns `grub.cfg`. A trial slot boots at most once, and not at all if the attempt cannot be

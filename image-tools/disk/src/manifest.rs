@@ -37,11 +37,11 @@ pub struct ReleaseInfo<'a> {
 pub fn make(images: &[PathBuf], about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let entries: Vec<Value> =
         images.iter().map(|path| entry(path, about)).collect::<Result<_, _>>()?;
-    let known: Vec<&Value> =
+    let tags: Vec<&Value> =
         entries.iter().filter_map(|entry| entry["devices"].as_array()).flatten().collect();
     let devices: Vec<Value> = DEVICES
         .iter()
-        .filter(|(_, model)| known.iter().any(|tag| tag == model))
+        .filter(|(_, model)| tags.iter().any(|tag| tag == model))
         .map(|(name, model)| {
             json!({
                 "name": name,
@@ -77,10 +77,10 @@ fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
             path.display()
         )));
     };
-    let plain = digest(&mut image.reader()?).with_context(|| image.read_error_context())?;
-    check_complete(&first, plain.0, &path.display().to_string())?;
+    let raw = digest(&mut image.reader()?).with_context(|| image.read_error_context())?;
+    check_complete(&first, raw.0, &path.display().to_string())?;
     let mut file = File::open(path).with_context(failed_to("open", path))?;
-    let packed = digest(&mut file).with_context(failed_to("read", path))?;
+    let compressed = digest(&mut file).with_context(failed_to("read", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let version = about.version;
     Ok(json!({
@@ -88,10 +88,10 @@ fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
         "description": "Container orchestrator node. Configure it in bramble.toml on the SD card.",
         "icon": "",
         "url": format!("{}/{}", about.url.trim_end_matches('/'), encoded(&name)),
-        "extract_size": plain.0,
-        "extract_sha256": plain.1,
-        "image_download_size": packed.0,
-        "image_download_sha256": packed.1,
+        "extract_size": raw.0,
+        "extract_sha256": raw.1,
+        "image_download_size": compressed.0,
+        "image_download_sha256": compressed.1,
         "release_date": about.date,
         "devices": models(board, about),
         // Disable Imager's OS customization, which would have no effect.
@@ -123,31 +123,31 @@ mod tests {
         let path = dir.path().join("pi.img.gz");
         let end = 4 << 20;
         let table = [Partition::new(0x0c, 1 << 20..end).unwrap(); 4];
-        let mut plain = vec![7; end as usize];
-        plain[..512].copy_from_slice(&mbr::write(&[], Board::Pi.disk_signature(), &table));
-        let packed = crate::initramfs::gzip(&plain);
-        std::fs::write(&path, &packed).unwrap();
+        let mut raw = vec![7; end as usize];
+        raw[..512].copy_from_slice(&mbr::write(&[], Board::Pi.disk_signature(), &table));
+        let compressed = crate::initramfs::gzip(&raw);
+        std::fs::write(&path, &compressed).unwrap();
         let about =
             ReleaseInfo { url: "mirror://x/", version: "1", date: "2026-11-28", pi_5: false };
         let list = make(&[path], &about).unwrap();
         let entry = &list["os_list"][0];
         assert_eq!(entry["url"], "mirror://x/pi.img.gz");
         assert_eq!(entry["extract_size"], end);
-        assert_eq!(entry["extract_sha256"], hex::encode(Sha256::digest(&plain)));
-        assert_eq!(entry["image_download_size"], packed.len());
-        assert_eq!(entry["image_download_sha256"], hex::encode(Sha256::digest(&packed)));
+        assert_eq!(entry["extract_sha256"], hex::encode(Sha256::digest(&raw)));
+        assert_eq!(entry["image_download_size"], compressed.len());
+        assert_eq!(entry["image_download_sha256"], hex::encode(Sha256::digest(&compressed)));
         assert_eq!(entry["devices"], json!(["pi4-64bit", "pi3-64bit"]));
         let devices = list["imager"]["devices"].as_array().unwrap();
         let names: Vec<_> = devices.iter().filter_map(|device| device["name"].as_str()).collect();
         assert_eq!(names, ["Raspberry Pi 4", "Raspberry Pi 3", "Raspberry Pi Zero 2 W"]);
         assert!(make(&[dir.path().join("absent")], &about).is_err());
         let cut = dir.path().join("cut.img");
-        std::fs::write(&cut, &plain[..end as usize - 1]).unwrap();
+        std::fs::write(&cut, &raw[..end as usize - 1]).unwrap();
         let error = make(&[cut], &about).unwrap_err().to_string();
         assert!(error.contains("is truncated"), "{error}");
-        plain[..512].copy_from_slice(&mbr::write(&[], Board::X86.disk_signature(), &table));
+        raw[..512].copy_from_slice(&mbr::write(&[], Board::X86.disk_signature(), &table));
         let other = dir.path().join("x86.img");
-        std::fs::write(&other, &plain).unwrap();
+        std::fs::write(&other, &raw).unwrap();
         let error = make(&[other], &about).unwrap_err().to_string();
         assert!(error.contains("is built for x86. Raspberry Pi Imager needs"), "{error}");
         assert_eq!(encoded("p é#1.img.xz"), "p%20%C3%A9%231.img.xz");

@@ -99,12 +99,12 @@ pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError>
     if entry(0)[4] == PROTECTIVE {
         return Err(MbrError::Gpt);
     }
-    let index = (1..=4).position(|known| known == number).ok_or(MbrError::Partition(number))?;
-    let word = |at: usize| {
+    let index = (1..=4).position(|candidate| candidate == number).ok_or(MbrError::Partition(number))?;
+    let read_u32 = |at: usize| {
         let bytes: [u8; 4] = entry(index)[at..at + 4].try_into().expect("four bytes were taken");
         u32::from_le_bytes(bytes)
     };
-    let found = Partition { kind: entry(index)[4], start: word(8), sectors: word(12) };
+    let found = Partition { kind: entry(index)[4], start: read_u32(8), sectors: read_u32(12) };
     let empty = found.kind == 0 || found.start == 0 || found.sectors == 0;
     if empty { Err(MbrError::Partition(number)) } else { Ok(found) }
 }

@@ -63,8 +63,8 @@ impl Modules {
             } else if let Some(name) = name_of(&path) {
                 let bytes = module_bytes(&top.join(&path))?;
                 let elf = Elf::new(&bytes).and_then(|elf| elf.modinfo());
-                let words = elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
-                self.insert(name, Module::from_modinfo(plain_path(&path), &words));
+                let modinfo = elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
+                self.insert(name, Module::from_modinfo(plain_path(&path), &modinfo));
             }
         }
         Ok(())
@@ -83,9 +83,9 @@ impl Modules {
     /// # Errors
     /// Some modules are missing. The error lists them.
     pub fn check(&self, names: &[&str]) -> Result<(), DiskError> {
-        let known =
+        let is_known =
             |name: &&str| self.has(name) || self.by_alias.contains_key(&normalize_name(name));
-        let absent: Vec<_> = names.iter().copied().filter(|name| !known(name)).collect();
+        let absent: Vec<_> = names.iter().copied().filter(|name| !is_known(name)).collect();
         if absent.is_empty() {
             return Ok(());
         }
@@ -96,30 +96,30 @@ impl Modules {
     /// Returns the named modules and their dependencies, in load order. Unknown names are skipped,
     /// because some are built in and [`Modules::check`] verifies the required modules.
     pub fn closure<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<&Module> {
-        let mut order = Vec::new();
-        let mut seen = BTreeSet::new();
+        let mut load_order = Vec::new();
+        let mut visited = BTreeSet::new();
         for name in names {
-            self.visit(&normalize_name(name), &mut seen, &mut order);
+            self.visit(&normalize_name(name), &mut visited, &mut load_order);
         }
-        order
+        load_order
     }
 
-    fn visit<'a>(&'a self, name: &str, seen: &mut BTreeSet<String>, order: &mut Vec<&'a Module>) {
+    fn visit<'a>(&'a self, name: &str, visited: &mut BTreeSet<String>, load_order: &mut Vec<&'a Module>) {
         let Some(module) = self.by_name.get(name) else {
-            for answering in self.by_alias.get(name).into_iter().flatten() {
-                self.visit(answering, seen, order);
+            for provider in self.by_alias.get(name).into_iter().flatten() {
+                self.visit(provider, visited, load_order);
             }
             return;
         };
-        if !seen.insert(name.into()) {
+        if !visited.insert(name.into()) {
             return;
         }
         for needed in module.soft_before.iter().chain(&module.depends) {
-            self.visit(needed, seen, order);
+            self.visit(needed, visited, load_order);
         }
-        order.push(module);
+        load_order.push(module);
         for after in &module.soft_after {
-            self.visit(after, seen, order);
+            self.visit(after, visited, load_order);
         }
     }
 
@@ -136,9 +136,9 @@ impl Modules {
 }
 
 impl Module {
-    fn from_modinfo(path: String, words: &[&str]) -> Module {
+    fn from_modinfo(path: String, entries: &[&str]) -> Module {
         let mut module = Module { path, ..Module::default() };
-        for (key, value) in words.iter().filter_map(|word| word.split_once('=')) {
+        for (key, value) in entries.iter().filter_map(|entry| entry.split_once('=')) {
             match key {
                 "depends" => {
                     module
@@ -156,8 +156,8 @@ impl Module {
     /// Parses soft dependencies: `pre: a b post: c`.
     fn soft(&mut self, text: &str) {
         let mut after = false;
-        for word in text.split_ascii_whitespace() {
-            match word {
+        for token in text.split_ascii_whitespace() {
+            match token {
                 "pre:" => after = false,
                 "post:" => after = true,
                 name if after => self.soft_after.push(normalize_name(name)),
@@ -195,21 +195,21 @@ pub fn module_bytes(path: &Path) -> Result<Vec<u8>, DiskError> {
 fn unsigned_len(bytes: &[u8]) -> usize {
     const MAGIC: &[u8] = b"~Module signature appended~\n";
     const LENGTHS_BYTES: usize = 12;
-    let whole = bytes.len();
+    let total_len = bytes.len();
     let Some((rest, lengths)) =
         bytes.strip_suffix(MAGIC).and_then(|rest| rest.split_last_chunk::<LENGTHS_BYTES>())
     else {
-        return whole;
+        return total_len;
     };
     let [_, _, _, signer, key, _, _, _, signature @ ..] = *lengths;
     let signature = u32::from_be_bytes(signature) as usize;
-    rest.len().checked_sub(signature + usize::from(signer) + usize::from(key)).unwrap_or(whole)
+    rest.len().checked_sub(signature + usize::from(signer) + usize::from(key)).unwrap_or(total_len)
 }
 
 fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
-    let packed = path
+    let compressed = path
         .with_file_name(format!("{}.xz", path.file_name().unwrap_or_default().to_string_lossy()));
-    let path = if !path.exists() && packed.exists() { packed.as_path() } else { path };
+    let path = if !path.exists() && compressed.exists() { compressed.as_path() } else { path };
     let bytes = fs::read(path).with_context(failed_to("read", path))?;
     if path.extension().is_none_or(|extension| extension != "xz") {
         return Ok(bytes);
@@ -236,9 +236,9 @@ pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, Str
             alias += &format!("alias {pattern} {name}\n");
         }
         if !(module.soft_before.is_empty() && module.soft_after.is_empty()) {
-            let part = |word: &str, names: &[String]| match names {
+            let part = |keyword: &str, names: &[String]| match names {
                 [] => String::new(),
-                names => format!(" {word}: {}", names.join(" ")),
+                names => format!(" {keyword}: {}", names.join(" ")),
             };
             let (before, after) =
                 (part("pre", &module.soft_before), part("post", &module.soft_after));
@@ -256,18 +256,18 @@ pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, Str
 
 /// Returns a module and its hard dependencies, in load order.
 fn hard_closure(all: &Modules, name: &str) -> Vec<String> {
-    fn visit(all: &Modules, name: &str, order: &mut Vec<String>) {
+    fn visit(all: &Modules, name: &str, load_order: &mut Vec<String>) {
         let Some(module) = all.by_name.get(name) else { return };
         for needed in &module.depends {
-            visit(all, needed, order);
+            visit(all, needed, load_order);
         }
-        if !order.iter().any(|seen| seen == name) {
-            order.push(name.into());
+        if !load_order.iter().any(|visited| visited == name) {
+            load_order.push(name.into());
         }
     }
-    let mut order = Vec::new();
-    visit(all, name, &mut order);
-    order
+    let mut load_order = Vec::new();
+    visit(all, name, &mut load_order);
+    load_order
 }
 
 #[cfg(test)]
@@ -276,7 +276,7 @@ mod tests {
 
     fn modules() -> Modules {
         let mut modules = Modules::default();
-        for (path, words) in [
+        for (path, modinfo) in [
             ("kernel/fs/ext4/ext4.ko", "depends=mbcache,jbd2 softdep=pre:_crc32c alias=fs-ext4"),
             ("kernel/fs/jbd2/jbd2.ko", "depends="),
             ("kernel/fs/mbcache.ko", ""),
@@ -288,10 +288,10 @@ mod tests {
             ("kernel/usb/uas.ko", "depends=usb-storage softdep=post:_nfnetlink"),
             ("kernel/usb/usb-storage.ko", "alias=usb:v*"),
         ] {
-            let words: Vec<String> = words.split(' ').map(|word| word.replace('_', " ")).collect();
+            let modinfo: Vec<String> = modinfo.split(' ').map(|entry| entry.replace('_', " ")).collect();
             // Only names in soft dependencies contain spaces here.
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let module = Module::from_modinfo(path.into(), &words);
+            let modinfo: Vec<&str> = modinfo.iter().map(String::as_str).collect();
+            let module = Module::from_modinfo(path.into(), &modinfo);
             let module = Module {
                 depends: module.depends.iter().map(|name| name.replace(' ', "_")).collect(),
                 ..module
@@ -302,18 +302,18 @@ mod tests {
         modules
     }
 
-    fn names(modules: &Modules, wanted: &[&str]) -> Vec<String> {
-        modules.closure(wanted.iter().copied()).iter().map(|module| module.name()).collect()
+    fn names(modules: &Modules, requested: &[&str]) -> Vec<String> {
+        modules.closure(requested.iter().copied()).iter().map(|module| module.name()).collect()
     }
 
     #[test]
     fn only_the_signature_is_stripped() {
-        let end = b"~Module signature appended~\n";
+        let marker = b"~Module signature appended~\n";
         let lengths =
             |signature| [&[0, 0, 2, 3, 4, 0, 0, 0][..], &u32::to_be_bytes(signature)].concat();
-        let signed = [b"module", &b"signerkey!"[..7], &[7; 5], &lengths(5), end].concat();
+        let signed = [b"module", &b"signerkey!"[..7], &[7; 5], &lengths(5), marker].concat();
         assert_eq!(unsigned_len(&signed), 6);
-        for other in [&b"module"[..], end, &[&lengths(5), &end[..]].concat(), &signed[..30]] {
+        for other in [&b"module"[..], marker, &[&lengths(5), &marker[..]].concat(), &signed[..30]] {
             assert_eq!(unsigned_len(other), other.len());
         }
     }

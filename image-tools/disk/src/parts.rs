@@ -43,7 +43,7 @@ pub fn fetch_parts(
     };
     let mut packages = Vec::new();
     let mut trees = |fetched: Vec<Package>| -> Vec<PathBuf> {
-        packages.extend(fetched.iter().map(|one| (one.name.clone(), one.version.clone())));
+        packages.extend(fetched.iter().map(|item| (item.name.clone(), item.version.clone())));
         fetched.into_iter().map(|package| package.tree).collect()
     };
     progress.step("reading package lists");

@@ -54,8 +54,8 @@ impl PiFiles {
         kernel: PathBuf,
         modules: PathBuf,
     ) -> Result<PiFiles, DiskError> {
-        let mut places = firmware.iter().map(|tree| tree.join("usr/lib/raspi-firmware"));
-        let firmware = places.find(|place| place.join(STAGES[0]).exists());
+        let mut candidates = firmware.iter().map(|tree| tree.join("usr/lib/raspi-firmware"));
+        let firmware = candidates.find(|dir| dir.join(STAGES[0]).exists());
         let earlier = MODELS.into_iter().flat_map(|(model, names)| {
             names.into_iter().chain([FIRST_STAGE]).map(move |name| (model, name))
         });
@@ -64,7 +64,7 @@ impl PiFiles {
             _ => earlier.collect(),
         };
         let exists =
-            |name: &str| firmware.iter().chain([&trees]).any(|place| place.join(name).exists());
+            |name: &str| firmware.iter().chain([&trees]).any(|dir| dir.join(name).exists());
         if let Some((model, name)) = needed.into_iter().find(|(_, name)| !exists(name)) {
             let text =
                 format!("the packages do not contain {name}, which a Raspberry Pi {model} needs");
@@ -88,15 +88,15 @@ impl PiFiles {
     /// # Errors
     /// A file is missing, or there are modules for several kernels.
     pub fn from_directory(directory: &Path) -> Result<PiFiles, DiskError> {
-        let shown = directory.display();
+        let display_path = directory.display();
         let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
         let boot = boots.into_iter().find(|boot| boot.join(KERNEL).exists());
         let boot = boot.ok_or_else(|| {
-            DiskError::Refused(format!("{shown} has no {KERNEL} at its top level or in boot/"))
+            DiskError::Refused(format!("{display_path} has no {KERNEL} at its top level or in boot/"))
         })?;
         let mut versions = Vec::new();
-        for place in ["modules", "lib/modules"].map(|name| directory.join(name)) {
-            let entries = fs::read_dir(&place).into_iter().flatten().flatten();
+        for modules_dir in ["modules", "lib/modules"].map(|name| directory.join(name)) {
+            let entries = fs::read_dir(&modules_dir).into_iter().flatten().flatten();
             versions.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
         }
         // The vendor builds one kernel per CPU. kernel8.img has v8 in its version and does not use
@@ -111,7 +111,7 @@ impl PiFiles {
         let [modules] = versions.as_slice() else {
             let found = versions.len();
             let text = format!(
-                "{shown} has modules of {found} kernels that may match {KERNEL}. Keep \
+                "{display_path} has modules of {found} kernels that may match {KERNEL}. Keep \
                  exactly one directory in modules/"
             );
             return Err(DiskError::Refused(text));
@@ -181,7 +181,7 @@ impl PiFiles {
         let kernel = bramble_image_format::layout::KERNEL_FILE;
         let initramfs = bramble_image_format::layout::INITRAMFS_FILE;
         // The distribution's device trees do not support `dtparam`.
-        let (own, parameters) = match self.vendor_kernel {
+        let (board_options, parameters) = match self.vendor_kernel {
             true => ("", "dtparam=i2c_arm=on\ndtparam=spi=on\ndtparam=watchdog=on\n"),
             false if self.board == Board::Pi5 => (
                 "os_check=0\n",
@@ -193,7 +193,7 @@ impl PiFiles {
         };
         format!(
             "# Read by the Pi's firmware. It is replaced by the next update.\n\
-             arm_64bit=1\nenable_uart=1\n{own}kernel={kernel}\n\
+             arm_64bit=1\nenable_uart=1\n{board_options}kernel={kernel}\n\
              initramfs {initramfs} followkernel\n{parameters}"
         )
     }
@@ -223,16 +223,16 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, b"x").unwrap();
         };
-        let refused = |part: &str| {
+        let assert_rejected = |part: &str| {
             let Err(error) = PiFiles::from_directory(top) else { panic!("{part}") };
             assert!(error.to_string().contains(part), "{error}");
         };
-        refused("has no kernel8.img");
+        assert_rejected("has no kernel8.img");
         put("boot/kernel8.img");
-        refused("modules of 0 kernels");
+        assert_rejected("modules of 0 kernels");
         put("modules/6.6.1-v8+/modules.builtin");
         put("modules/6.6.2-v8+/modules.builtin");
-        refused("modules of 2 kernels");
+        assert_rejected("modules of 2 kernels");
         fs::remove_dir_all(top.join("modules/6.6.2-v8+")).unwrap();
         put("modules/6.6.1-v8-16k+/modules.builtin");
         put("modules/6.6.1-v7+/modules.builtin");

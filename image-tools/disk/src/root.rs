@@ -201,7 +201,7 @@ fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
 
 /// Adds the board's executables and all shared libraries that they need.
 fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
-    let mut wanted: Vec<(String, PathBuf)> = Vec::new();
+    let mut pending: Vec<(String, PathBuf)> = Vec::new();
     for program in parts.board.programs() {
         let found = find(parts.packages, program.path).ok_or_else(|| {
             DiskError::Refused(format!(
@@ -209,10 +209,10 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
                 program.package, program.path
             ))
         })?;
-        wanted.push((program.path.into(), found));
+        pending.push((program.path.into(), found));
     }
     let mut seen = BTreeSet::new();
-    while let Some((path, source)) = wanted.pop() {
+    while let Some((path, source)) = pending.pop() {
         let bytes = fs::read(&source).with_context(failed_to("read", &source))?;
         let needed = Elf::new(&bytes).and_then(|elf| elf.needed());
         let needed = needed.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
@@ -223,12 +223,12 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
             let found = library_of(parts.packages, library).ok_or_else(|| {
                 DiskError::Refused(format!("{path} needs {name}, which no package provides"))
             })?;
-            let place = match name.strip_prefix('/') {
+            let destination = match name.strip_prefix('/') {
                 Some(loader) if loader.starts_with("usr/") => loader.to_string(),
                 Some(loader) => format!("usr/{loader}"),
                 None => format!("usr/lib/{library}"),
             };
-            wanted.push((place, found));
+            pending.push((destination, found));
         }
     }
     Ok(())
@@ -246,8 +246,8 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
         for directory in ["lib", "usr/lib", "lib64", "usr/lib64"] {
             let directory = tree.join(directory);
             let below = fs::read_dir(&directory).into_iter().flatten().flatten();
-            let places = below.map(|entry| entry.path()).chain([directory]);
-            if let Some(found) = places.map(|place| place.join(name)).find(|path| path.is_file()) {
+            let candidates = below.map(|entry| entry.path()).chain([directory]);
+            if let Some(found) = candidates.map(|dir| dir.join(name)).find(|path| path.is_file()) {
                 // Resolve symlinks to the real file, because other packages may lack the link.
                 return found.canonicalize().ok();
             }
@@ -284,12 +284,12 @@ fn applets(bytes: &[u8]) -> Vec<String> {
     let Some(at) = bytes.windows(FIRST.len()).position(|window| window == FIRST) else {
         return Vec::new();
     };
-    let words = bytes[at + 1..].split(|byte| *byte == 0).map(String::from_utf8_lossy);
-    let name = |word: &str| {
+    let strings = bytes[at + 1..].split(|byte| *byte == 0).map(String::from_utf8_lossy);
+    let name = |string: &str| {
         let good = |c: char| c.is_ascii_alphanumeric() || "[-_.".contains(c);
-        !word.is_empty() && word.chars().all(good)
+        !string.is_empty() && string.chars().all(good)
     };
-    words.take_while(|word| name(word)).map(|word| word.into_owned()).collect()
+    strings.take_while(|string| name(string)).map(|string| string.into_owned()).collect()
 }
 
 fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {

@@ -39,12 +39,12 @@ const CA_FILE_BYTES_MAX: usize = 48 << 10;
 /// The file is unreadable or holds no certificate.
 pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
     let bytes = std::fs::read(path).with_context(failed_to("read", path))?;
-    let refused = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
+    let to_error = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
     // Comments around a certificate may be in a legacy encoding.
     let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
-    let pem = ca_certificates(&text).map_err(refused)?;
+    let pem = ca_certificates(&text).map_err(to_error)?;
     if pem.len() > CA_FILE_BYTES_MAX {
-        return Err(refused(
+        return Err(to_error(
             "pass only your own CAs, at most 48 KiB; the image already has the public roots",
         ));
     }
@@ -104,9 +104,9 @@ impl Settings {
             set(file.as_table_mut(), key, text);
         }
         if !self.attributes.is_empty() {
-            let own = file.contains_key("attributes");
+            let had_attributes = file.contains_key("attributes");
             uncomment_example(&mut file, "", "attributes");
-            if !own && let Some(example) = file.get_mut("attributes") {
+            if !had_attributes && let Some(example) = file.get_mut("attributes") {
                 // Only the position of the example is used, not its value.
                 *example = value(InlineTable::new());
             }
@@ -123,9 +123,9 @@ impl Settings {
         section(&mut file, "ssh", &[], &[("keys", &self.ssh_keys)])?;
         section(&mut file, "tls", &[], &[("ca", &self.ca_certificates)])?;
         for (key, text) in &self.bramble {
-            let plain = text.parse::<Value>().ok().filter(|value| !value.is_str());
-            let plain = plain.filter(|value| value.is_bool() || value.is_integer());
-            let written = plain.unwrap_or_else(|| text.as_str().into());
+            let literal = text.parse::<Value>().ok().filter(|value| !value.is_str());
+            let literal = literal.filter(|value| value.is_bool() || value.is_integer());
+            let written = literal.unwrap_or_else(|| text.as_str().into());
             uncomment_example(&mut file, "bramble", key);
             put(table(&mut file, "bramble")?, key, written);
         }
@@ -223,12 +223,12 @@ fn section(
     texts: &[(&str, &Option<String>)],
     lists: &[(&str, &Vec<String>)],
 ) -> Result<(), DiskError> {
-    let given = texts.iter().any(|(_, text)| text.is_some());
-    if !given && lists.iter().all(|(_, list)| list.is_empty()) {
+    let has_values = texts.iter().any(|(_, text)| text.is_some());
+    if !has_values && lists.iter().all(|(_, list)| list.is_empty()) {
         return Ok(());
     }
-    let given = texts.iter().filter(|(_, text)| text.is_some()).map(|(key, _)| *key);
-    for key in given.chain(lists.iter().filter(|(_, list)| !list.is_empty()).map(|(key, _)| *key)) {
+    let has_values = texts.iter().filter(|(_, text)| text.is_some()).map(|(key, _)| *key);
+    for key in has_values.chain(lists.iter().filter(|(_, list)| !list.is_empty()).map(|(key, _)| *key)) {
         uncomment_example(file, name, key);
     }
     let table = table(file, name)?;
@@ -304,13 +304,13 @@ mod tests {
         assert_eq!(found.network.dns.len(), 1);
         assert_eq!(found.bramble.len(), 2);
         // Each setting replaces its commented-out example in place.
-        let order =
+        let expected_order =
             ["hostname", "token", "role", "attributes", "[wifi]", "ssid", "[network]", "dns"];
-        let places: Vec<_> = order
+        let positions: Vec<_> = expected_order
             .iter()
             .map(|key| text.find(&format!("\n{key}")).unwrap_or_else(|| panic!("{key}: {text}")))
             .collect();
-        assert!(places.is_sorted(), "{text}");
+        assert!(positions.is_sorted(), "{text}");
         // Applying is idempotent, and changing one setting leaves the rest untouched.
         assert_eq!(all().apply(&text).unwrap(), text);
         let other = Settings { hostname: some("pi-2"), ..Settings::default() };
@@ -342,9 +342,9 @@ mod tests {
         assert_eq!(found.hostname.as_deref(), Some("pi-kitchen"));
         assert_eq!(found.wifi.unwrap().country.as_deref(), Some("DE"));
         // A section without an example is appended, and a key below the comments stays in place.
-        let own = "# mine\n#[wifi]\n#ssid = \"x\"\nrole = \"agent\" # no votes\n# end\n";
-        let text = open.apply(own).unwrap();
-        assert!(text.starts_with(own), "{text}");
+        let custom = "# mine\n#[wifi]\n#ssid = \"x\"\nrole = \"agent\" # no votes\n# end\n";
+        let text = open.apply(custom).unwrap();
+        assert!(text.starts_with(custom), "{text}");
         let text = Settings { role: some("auto"), ..Settings::default() }.apply(&text).unwrap();
         assert!(text.contains("role = \"auto\" # no votes"), "{text}");
         assert_eq!(NodeConfig::parse(&text).0.wifi.unwrap().ssid, "home");
@@ -352,34 +352,34 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_rejected() {
-        let refused = |settings: Settings, text: &str, part: &str| {
+        let assert_rejected = |settings: Settings, text: &str, part: &str| {
             let error = settings.apply(text).unwrap_err().to_string();
             assert!(error.contains(part), "{error}");
         };
         let with = |hostname| Settings { hostname: some(hostname), ..Settings::default() };
-        refused(with("pi_1"), "", "hostname is \"pi_1\"; use at most 63 letters");
-        refused(with("a"), "= nothing", "is not valid TOML");
+        assert_rejected(with("pi_1"), "", "hostname is \"pi_1\"; use at most 63 letters");
+        assert_rejected(with("a"), "= nothing", "is not valid TOML");
         let empty = Settings { token: some(" "), ..Settings::default() };
-        refused(empty, "", "the token is empty");
+        assert_rejected(empty, "", "the token is empty");
         let key =
             |key: &str| Settings { bramble: vec![(key.into(), "x".into())], ..Settings::default() };
         for bad in ["open_api", "a.b", "a\nb", "A"] {
-            refused(key(bad), "", "without --");
+            assert_rejected(key(bad), "", "without --");
         }
         let at = |address, gateway| Settings {
             address: some(address),
             gateway: some(gateway),
             ..Settings::default()
         };
-        refused(at("192.168.1.5/24", "10.0.0.1"), "", "in the network of 192.168.1.5/24");
-        refused(at("192.168.1.5/24", "192.168.1.5"), "", "another host's");
-        refused(at("192.168.1.0/24", "192.168.1.1"), "", "network or broadcast address");
-        refused(at("192.168.1.255/24", "192.168.1.1"), "", "network or broadcast address");
-        refused(at("127.0.0.1/8", "127.0.0.2"), "", "network.address is");
+        assert_rejected(at("192.168.1.5/24", "10.0.0.1"), "", "in the network of 192.168.1.5/24");
+        assert_rejected(at("192.168.1.5/24", "192.168.1.5"), "", "another host's");
+        assert_rejected(at("192.168.1.0/24", "192.168.1.1"), "", "network or broadcast address");
+        assert_rejected(at("192.168.1.255/24", "192.168.1.1"), "", "network or broadcast address");
+        assert_rejected(at("127.0.0.1/8", "127.0.0.2"), "", "network.address is");
         assert!(at("10.0.0.1/31", "10.0.0.0").apply("").is_ok());
-        refused(with("a"), "hostnam = 'x'", "did you mean hostname?");
+        assert_rejected(with("a"), "hostnam = 'x'", "did you mean hostname?");
         let wifi = Settings { wifi_ssid: some("home"), ..Settings::default() };
-        refused(wifi.clone(), "wifi = 3", "use [wifi]");
+        assert_rejected(wifi.clone(), "wifi = 3", "use [wifi]");
         let text = wifi.apply("wifi = { country = \"DE\" }").unwrap();
         let (found, _) = NodeConfig::parse(&text);
         let wifi = found.wifi.unwrap();

@@ -49,8 +49,8 @@ pub fn check(programs: &[&str]) -> Result<(), DiskError> {
 
 fn not_installed(programs: &[&str]) -> DiskError {
     let package = |program: &&str| {
-        let known = PACKAGES.iter().find(|(known, _)| known == program);
-        known.map_or(program.to_string(), |(_, package)| package.to_string())
+        let entry = PACKAGES.iter().find(|(entry, _)| entry == program);
+        entry.map_or(program.to_string(), |(_, package)| package.to_string())
     };
     let packages: BTreeSet<_> = programs.iter().map(package).collect();
     let packages = packages.into_iter().collect::<Vec<_>>().join(" ");
@@ -74,12 +74,12 @@ pub fn run(command: &mut Command) -> Result<Vec<u8>, DiskError> {
 }
 
 fn failure_details(command: &Command, output: &Output) -> String {
-    let words = [output.stderr.as_slice(), &output.stdout].concat();
-    let words = String::from_utf8_lossy(&words).trim().to_string();
-    let from = words.len().saturating_sub(OUTPUT_BYTES_MAX);
-    let from = (from..words.len()).find(|at| words.is_char_boundary(*at)).unwrap_or(0);
+    let details = [output.stderr.as_slice(), &output.stdout].concat();
+    let details = String::from_utf8_lossy(&details).trim().to_string();
+    let from = details.len().saturating_sub(OUTPUT_BYTES_MAX);
+    let from = (from..details.len()).find(|at| details.is_char_boundary(*at)).unwrap_or(0);
     let arguments: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();
-    format!("{} ({}; arguments: {})", &words[from..], output.status, arguments.join(" "))
+    format!("{} ({}; arguments: {})", &details[from..], output.status, arguments.join(" "))
 }
 
 #[cfg(test)]
@@ -89,9 +89,9 @@ mod tests {
     #[test]
     fn all_missing_tools_are_reported_together() {
         assert!(check(&["true", "sh"]).is_ok());
-        let said = check(&["true", "absent", "gone"]).unwrap_err().to_string();
-        assert_eq!(said, "not installed: absent, gone (on Debian: apt-get install absent gone)");
-        let said = not_installed(&["ssh", "qemu-img", "ssh-keygen"]).to_string();
-        assert!(said.ends_with("apt-get install openssh-client qemu-utils)"), "{said}");
+        let error = check(&["true", "absent", "gone"]).unwrap_err().to_string();
+        assert_eq!(error, "not installed: absent, gone (on Debian: apt-get install absent gone)");
+        let error = not_installed(&["ssh", "qemu-img", "ssh-keygen"]).to_string();
+        assert!(error.ends_with("apt-get install openssh-client qemu-utils)"), "{error}");
     }
 }

@@ -21,13 +21,13 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
         if !config::KEYS.contains(&top)
             || key.is_some_and(|key| !parts.is_none_or(|p| p.contains(&key)))
         {
-            let known = match parts.filter(|_| key.is_some()) {
+            let valid_names = match parts.filter(|_| key.is_some()) {
                 Some(parts) => parts.iter().map(|part| format!("{top}.{part}")).collect::<Vec<_>>(),
                 None => config::KEYS.map(String::from).to_vec(),
             };
-            let (file, known) = (layout::CONFIG_FILE, known.join(", "));
-            let told = format!("unknown setting {name:?} in {file}. Valid settings: {known}");
-            return Err(DiskError::Refused(told));
+            let (file, valid_names) = (layout::CONFIG_FILE, valid_names.join(", "));
+            let message = format!("unknown setting {name:?} in {file}. Valid settings: {valid_names}");
+            return Err(DiskError::Refused(message));
         }
         text = without(&text, top, key)?;
     }
@@ -38,12 +38,12 @@ fn without(text: &str, top: &str, key: Option<&str>) -> Result<String, DiskError
     let file = Document::parse(text).map_err(not_toml)?;
     let Some((head, found)) = file.as_table().get_key_value(top) else { return Ok(text.into()) };
     let Some(key) = key else {
-        let mut places = vec![lines(text, head, found)];
+        let mut ranges = vec![lines(text, head, found)];
         if let Some(section) = found.as_table() {
-            places = entries(text, section, |_| true);
-            places.extend(head.span());
+            ranges = entries(text, section, |_| true);
+            ranges.extend(head.span());
         }
-        return Ok(cut(text, places));
+        return Ok(cut(text, ranges));
     };
     if let Some(section) = found.as_table() {
         return Ok(cut(text, entries(text, section, |name| name == key)));
@@ -64,9 +64,9 @@ pub fn not_toml(error: toml_edit::TomlError) -> DiskError {
     DiskError::Refused(format!("{} is not valid TOML: {error}", layout::CONFIG_FILE))
 }
 
-/// Returns the byte ranges of the section's entries whose names match `wanted`.
-fn entries(text: &str, section: &Table, wanted: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
-    let all = section.iter().filter(|(name, _)| wanted(name));
+/// Returns the byte ranges of the section's entries whose names match `predicate`.
+fn entries(text: &str, section: &Table, predicate: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
+    let all = section.iter().filter(|(name, _)| predicate(name));
     all.filter_map(|(name, _)| section.get_key_value(name))
         .map(|(key, item)| lines(text, key, item))
         .collect()
@@ -79,17 +79,17 @@ fn lines(text: &str, key: &Key, item: &Item) -> Range<usize> {
 }
 
 /// Removes every line that overlaps one of the ranges.
-fn cut(text: &str, places: Vec<Range<usize>>) -> String {
-    let mut kept = String::with_capacity(text.len());
+fn cut(text: &str, ranges: Vec<Range<usize>>) -> String {
+    let mut output = String::with_capacity(text.len());
     let mut start = 0;
     for line in text.split_inclusive('\n') {
         let end = start + line.len();
-        if !places.iter().any(|place| place.start < end && place.end > start) {
-            kept.push_str(line);
+        if !ranges.iter().any(|range| range.start < end && range.end > start) {
+            output.push_str(line);
         }
         start = end;
     }
-    kept
+    output
 }
 
 #[cfg(test)]
@@ -105,25 +105,25 @@ mod tests {
             let names: Vec<String> = names.iter().map(|name| name.to_string()).collect();
             unset(text, &names).unwrap()
         };
-        let gone = |part: &str| text.replace(part, "");
-        assert_eq!(without(&["hostname"]), gone("hostname = \"x\" # mine\n"));
-        assert_eq!(without(&["attributes.row"]), gone(", row = \"b\""));
+        let text_without = |part: &str| text.replace(part, "");
+        assert_eq!(without(&["hostname"]), text_without("hostname = \"x\" # mine\n"));
+        assert_eq!(without(&["attributes.row"]), text_without(", row = \"b\""));
         assert_eq!(
             without(&["attributes.row", "attributes.rack"]),
-            gone("attributes = { rack = \"1\", row = \"b\" }\n")
+            text_without("attributes = { rack = \"1\", row = \"b\" }\n")
         );
         let dns = "dns = [\n  \"10.0.0.1\", # d\n]\n";
-        assert_eq!(without(&["network.dns"]), gone(dns));
-        let rest = gone(dns).replace("address = \"10.0.0.5/24\"\n", "").replace("[network]\n", "");
+        assert_eq!(without(&["network.dns"]), text_without(dns));
+        let rest = text_without(dns).replace("address = \"10.0.0.5/24\"\n", "").replace("[network]\n", "");
         assert_eq!(without(&["network"]), rest);
         assert_eq!(without(&["wifi", "wifi.ssid", "bramble.open-api", "token"]), text);
-        let said = unset(text, &["hostnam".into()]).unwrap_err().to_string();
+        let error = unset(text, &["hostnam".into()]).unwrap_err().to_string();
         assert!(
-            said.contains("\"hostnam\"") && said.contains("Valid settings: hostname, "),
-            "{said}"
+            error.contains("\"hostnam\"") && error.contains("Valid settings: hostname, "),
+            "{error}"
         );
-        let said = unset(text, &["wifi.pasword".into()]).unwrap_err().to_string();
-        assert!(said.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"), "{said}");
+        let error = unset(text, &["wifi.pasword".into()]).unwrap_err().to_string();
+        assert!(error.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"), "{error}");
         assert!(unset(text, &["hostname.x".into()]).is_err());
     }
 }

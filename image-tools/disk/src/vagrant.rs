@@ -46,9 +46,9 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     }
     let image_bytes = image.metadata().with_context(failed_to("read", image))?.len();
     if !bytes.is_multiple_of(GIB) || bytes < image_bytes {
-        let least = image_bytes.div_ceil(GIB);
+        let min_gib = image_bytes.div_ceil(GIB);
         let text =
-            format!("the disk size must be a whole number of GiB. Use --size {least}G or more");
+            format!("the disk size must be a whole number of GiB. Use --size {min_gib}G or more");
         return Err(DiskError::Refused(text));
     }
     let gib = bytes / GIB;
@@ -65,9 +65,9 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
         Provider::Virtualbox => (Format::Vmdk, virtualbox(bytes)),
     };
     format.convert(&raw, &disk, &work)?;
-    let made = work.path("box");
-    pack(&files, &disk, &made).with_context(failed_to("write", output))?;
-    fs::rename(&made, output).with_context(failed_to("write", output))
+    let temp_path = work.path("box");
+    pack(&files, &disk, &temp_path).with_context(failed_to("write", output))?;
+    fs::rename(&temp_path, output).with_context(failed_to("write", output))
 }
 
 /// The names and contents of a box's files. Empty content stands for the disk image.
@@ -173,15 +173,15 @@ mod tests {
     #[test]
     fn a_box_is_an_archive_with_its_parts() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, made) = (dir.path().join("disk"), dir.path().join("box"));
+        let (disk, box_path) = (dir.path().join("disk"), dir.path().join("box"));
         fs::write(&disk, b"disk").unwrap();
         for (files, disk_name) in
             [(libvirt(8), "box.img"), (virtualbox(DISK_BYTES), "box-disk.vmdk")]
         {
-            pack(&files, &disk, &made).unwrap();
-            let once = fs::read(&made).unwrap();
-            pack(&files, &disk, &made).unwrap();
-            assert!(once == fs::read(&made).unwrap());
+            pack(&files, &disk, &box_path).unwrap();
+            let once = fs::read(&box_path).unwrap();
+            pack(&files, &disk, &box_path).unwrap();
+            assert!(once == fs::read(&box_path).unwrap());
             let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(once.as_slice()));
             let mut found = std::collections::BTreeMap::new();
             for entry in archive.entries().unwrap() {

@@ -54,12 +54,12 @@ pub fn add(
     packages: &[PathBuf],
     more: Option<&Path>,
 ) -> Result<Vec<String>, DiskError> {
-    let places = packages.iter().flat_map(|package| {
+    let directories = packages.iter().flat_map(|package| {
         ["lib/firmware", "usr/lib/firmware"].map(|directory| package.join(directory))
     });
     let mut files = Files::new();
-    for place in places.chain(more.map(PathBuf::from)) {
-        read(&place, &mut files);
+    for dir in directories.chain(more.map(PathBuf::from)) {
+        read(&dir, &mut files);
     }
     let needed: &[_] = if board == Board::Pi5 { &NEEDED_PI_5 } else { &NEEDED };
     for (name, models) in needed {
@@ -82,14 +82,14 @@ pub fn add(
          packages {}. Build on Raspberry Pi OS or pass its /lib/firmware with --firmware",
         ZERO_2_W[1]
     );
-    let there = ZERO_2_W.iter().any(|name| find(&files, name).is_some());
-    Ok((board == Board::Pi && !there).then_some(note).into_iter().collect())
+    let has_firmware = ZERO_2_W.iter().any(|name| find(&files, name).is_some());
+    Ok((board == Board::Pi && !has_firmware).then_some(note).into_iter().collect())
 }
 
 /// Collects the relevant files from a firmware directory.
-fn read(place: &Path, files: &mut Files) {
+fn read(root: &Path, files: &mut Files) {
     for directory in DIRECTORIES {
-        for entry in fs::read_dir(place.join(directory)).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(root.join(directory)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if !is_wanted(&name) || entry.path().is_dir() {
                 continue;
@@ -108,14 +108,14 @@ fn read(place: &Path, files: &mut Files) {
 fn is_wanted(name: &str) -> bool {
     let chip = name.strip_prefix("brcmfmac").or_else(|| name.strip_prefix("cyfmac"));
     let chip = chip.and_then(|rest| rest.split_once("-sdio")).map(|(chip, _)| chip);
-    let wanted =
+    let matches =
         chip.is_some_and(|chip| CHIPS.contains(&chip)) || name.starts_with("regulatory.db");
-    wanted && !NOT_CHOSEN.iter().any(|ending| name.contains(ending))
+    matches && !NOT_CHOSEN.iter().any(|suffix| name.contains(suffix))
 }
 
 /// Returns the name under which the package's install script would expose a file.
 fn chosen(name: &str) -> String {
-    CHOSEN.iter().fold(name.to_string(), |name, ending| name.replace(ending, ""))
+    CHOSEN.iter().fold(name.to_string(), |name, suffix| name.replace(suffix, ""))
 }
 
 /// Resolves a link target relative to the firmware root: in `brcm`, `../cypress/a` is `cypress/a`.

@@ -21,8 +21,8 @@ impl WorkDir {
             let top = within.join(format!("work-{}-{number}", std::process::id()));
             match fs::create_dir(&top) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                made => {
-                    return made.with_context(failed_to("create", &top)).map(|()| WorkDir { top });
+                result => {
+                    return result.with_context(failed_to("create", &top)).map(|()| WorkDir { top });
                 }
             }
         }
@@ -52,8 +52,8 @@ fn remove_stale(within: &Path) {
     for entry in fs::read_dir(within).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let pid = name.strip_prefix("work-").and_then(|rest| rest.split('-').next());
-        let gone = |pid: &str| pid.parse::<u32>().is_ok() && !Path::new("/proc").join(pid).exists();
-        if pid.is_some_and(gone) {
+        let has_exited = |pid: &str| pid.parse::<u32>().is_ok() && !Path::new("/proc").join(pid).exists();
+        if pid.is_some_and(has_exited) {
             let _ = fs::remove_dir_all(entry.path());
         }
     }

@@ -175,11 +175,11 @@ impl NodeConfig {
 
     /// Parses the file. Never fails; ignored settings are returned as warnings.
     pub fn parse(text: &str) -> (NodeConfig, Vec<ConfigWarning>) {
-        let given = text;
+        let original = text;
         let (text, complaints) = read::repair(text);
         let mut reader = Reader::new(&text, complaints);
         let mut config = NodeConfig::default();
-        if given.lines().any(read::holds_token) {
+        if original.lines().any(read::holds_token) {
             // Treat the token as invalid until a valid one is found under the correct key.
             config.token = Token::Invalid;
         }
@@ -288,10 +288,10 @@ impl NodeConfig {
             );
             self.network.gateway = None;
         }
-        if let (Some(own), Some(gateway)) = (self.network.address, self.network.gateway)
-            && !check::is_valid_gateway(own, gateway)
+        if let (Some(own_address), Some(gateway)) = (self.network.address, self.network.gateway)
+            && !check::is_valid_gateway(own_address, gateway)
         {
-            let (address, prefix) = own;
+            let (address, prefix) = own_address;
             reader.warn_at_key(
                 "gateway",
                 format!(

@@ -3,9 +3,9 @@
 /// Returns `bramble-` and the last four digits of the MAC address, which is printed on a label and
 /// survives reflashing. Without a globally unique MAC address (VMs share theirs), the digits come
 /// from the random machine ID.
-pub fn default_hostname(card: Option<[u8; 6]>, machine_id: &str) -> String {
-    let own = card.filter(|address| is_universal_mac(*address));
-    let digits = match own {
+pub fn default_hostname(mac: Option<[u8; 6]>, machine_id: &str) -> String {
+    let universal_mac = mac.filter(|address| is_universal_mac(*address));
+    let digits = match universal_mac {
         Some([.., high, low]) => format!("{high:02x}{low:02x}"),
         None => machine_id.chars().filter(char::is_ascii_hexdigit).take(4).collect(),
     };
@@ -34,14 +34,14 @@ mod tests {
 
     #[test]
     fn hostname_comes_from_the_mac_or_the_machine_id() {
-        for (card, name) in [
+        for (mac, name) in [
             (Some("b8:27:eb:01:3f:a2\n"), "bramble-3fa2"),
             (Some("52:54:00:12:34:56"), "bramble-0123"),
             (Some("00:00:00:00:00:00"), "bramble-0123"),
             (Some("b8:27:eb"), "bramble-0123"),
             (None, "bramble-0123"),
         ] {
-            assert_eq!(default_hostname(card.and_then(parse_mac), "0123456789abcdef"), name);
+            assert_eq!(default_hostname(mac.and_then(parse_mac), "0123456789abcdef"), name);
         }
         assert_eq!(default_hostname(None, ""), "bramble-0000");
     }

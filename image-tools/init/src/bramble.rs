@@ -42,32 +42,32 @@ pub fn read_ahead() {
 
 /// Validates the settings with bramble, drops the rejected ones and returns the error messages.
 pub fn check(config: &mut NodeConfig) -> Vec<String> {
-    let mut said = Vec::new();
+    let mut warnings = Vec::new();
     if validation_error(&config.for_bramble()).is_none() {
-        return said;
+        return warnings;
     }
     let bare = NodeConfig::default();
     // Validate each setting separately, so that one error does not hide another.
     let token = NodeConfig { token: config.token.clone(), ..bare.clone() };
     if let Some(reason) = validation_error(&token.for_bramble()) {
-        said.push(reason);
+        warnings.push(reason);
         config.token = Token::Invalid;
     }
     let attributes = NodeConfig { attributes: config.attributes.clone(), ..bare.clone() };
     if let Some(reason) = validation_error(&attributes.for_bramble()) {
-        said.push(format!("{reason}; attributes ignored"));
+        warnings.push(format!("{reason}; attributes ignored"));
         config.attributes.clear();
     }
     config.bramble.retain(|key, setting| {
-        let alone = [(key.clone(), setting.clone())].into();
-        let alone = NodeConfig { bramble: alone, ..bare.clone() };
-        let reason = validation_error(&alone.for_bramble());
+        let isolated = [(key.clone(), setting.clone())].into();
+        let isolated = NodeConfig { bramble: isolated, ..bare.clone() };
+        let reason = validation_error(&isolated.for_bramble());
         if let Some(reason) = &reason {
-            said.push(format!("[bramble] {key} ignored: {reason}"));
+            warnings.push(format!("[bramble] {key} ignored: {reason}"));
         }
         reason.is_none()
     });
-    said
+    warnings
 }
 
 /// Returns bramble's error message if it rejects a settings file.
@@ -92,7 +92,7 @@ fn validation_error(text: &str) -> Option<String> {
 }
 
 /// Writes bramble's settings file and returns its command.
-pub fn prepare(settings: &Settings, shown: bool) -> ServiceSpec {
+pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
     let config = &settings.config;
     write_file(BRAMBLE_CONFIG, config.for_bramble(), 0o600);
     let mut command: Vec<String> =
@@ -101,17 +101,17 @@ pub fn prepare(settings: &Settings, shown: bool) -> ServiceSpec {
     if config.role != Role::Agent && provide_bootstrap_file(settings) {
         command.extend(["--founding".to_string(), FOUNDING_COPY.to_string()]);
     }
-    ServiceSpec { name: NAME.into(), command, logged: true, log_to_console: shown, once: false }
+    ServiceSpec { name: NAME.into(), command, logged: true, log_to_console, once: false }
 }
 
 /// Copies the bootstrap file for bramble. A file on the card is offered until bramble has used it.
 /// A file on a read-only CD is offered only while the node has no cluster.
 fn provide_bootstrap_file(settings: &Settings) -> bool {
-    let card = || fs::read(fat::path(FOUNDING_FILE)).ok();
+    let read_from_disk = || fs::read(fat::path(FOUNDING_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
     let cd = settings.founding.as_ref().filter(|_| !belongs);
-    let Some(founding) = cd.cloned().or_else(card) else { return false };
-    write_file(FOUNDING_COPY, founding, 0o600);
+    let Some(bootstrap_file) = cd.cloned().or_else(read_from_disk) else { return false };
+    write_file(FOUNDING_COPY, bootstrap_file, 0o600);
     Path::new(FOUNDING_COPY).exists()
 }
 

@@ -30,16 +30,16 @@ const FILE: &str = "clock";
 
 /// Advances the clock to the last saved time, because many boards have no real-time clock.
 pub fn restore() {
-    let kept = fs::metadata(state_dir().join(FILE)).and_then(|found| found.modified());
-    let Ok(kept) = kept else { return };
-    if kept > SystemTime::now() {
-        let _ = set(kept);
+    let saved = fs::metadata(state_dir().join(FILE)).and_then(|found| found.modified());
+    let Ok(saved) = saved else { return };
+    if saved > SystemTime::now() {
+        let _ = set(saved);
     }
 }
 
 /// Synchronizes the clock periodically on a background thread.
 pub fn start_sync() {
-    let mut kept: Option<Instant> = None;
+    let mut last_saved: Option<Instant> = None;
     let mut retry = RETRY_MIN;
     let run = move || loop {
         let pause = match measure_offset() {
@@ -54,9 +54,9 @@ pub fn start_sync() {
         };
         // Save the time even without a response: after a reboot, an approximate time is better than
         // none.
-        if kept.is_none_or(|last| last.elapsed() >= SYNC_INTERVAL) || pause == SYNC_INTERVAL {
+        if last_saved.is_none_or(|last| last.elapsed() >= SYNC_INTERVAL) || pause == SYNC_INTERVAL {
             let _ = write_durably(&state_dir().join(FILE), b"");
-            kept = Some(Instant::now());
+            last_saved = Some(Instant::now());
         }
         std::thread::sleep(pause);
     };
@@ -89,11 +89,11 @@ fn set(time: SystemTime) -> io::Result<()> {
 /// Returns how many seconds the clock is behind, according to the first server that responds.
 fn measure_offset() -> Option<f64> {
     let leases = Lease::all();
-    let given = leases.iter().flat_map(|(_, lease)| lease.ntp.clone());
+    let dhcp_servers = leases.iter().flat_map(|(_, lease)| lease.ntp.clone());
     let routers = leases.iter().filter_map(|(_, lease)| lease.gateway.map(IpAddr::from));
-    let near: Vec<IpAddr> = given.chain(routers).collect();
-    let asked = near.into_iter().find_map(|server| query_ntp(server).ok());
-    asked.or_else(|| resolve(POOL)?.into_iter().find_map(|server| query_ntp(server).ok()))
+    let local_servers: Vec<IpAddr> = dhcp_servers.chain(routers).collect();
+    let offset = local_servers.into_iter().find_map(|server| query_ntp(server).ok());
+    offset.or_else(|| resolve(POOL)?.into_iter().find_map(|server| query_ntp(server).ok()))
 }
 
 fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
@@ -110,38 +110,38 @@ fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
 /// Queries one SNTP server (RFC 4330).
 fn query_ntp(server: IpAddr) -> io::Result<f64> {
     let socket = socket((server, NTP_PORT).into())?;
-    let mut question = [0; 48];
+    let mut request = [0; 48];
     // Version 4, client mode. The transmit timestamp serves as a nonce.
-    question[0] = 0x23;
+    request[0] = 0x23;
     let sent = SystemTime::now();
     let nonce = sent.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
-    question[40..48].copy_from_slice(&nonce.to_be_bytes());
-    socket.send(&question)?;
-    let mut answer = [0; 48];
-    let count = socket.recv(&mut answer)?;
+    request[40..48].copy_from_slice(&nonce.to_be_bytes());
+    socket.send(&request)?;
+    let mut response = [0; 48];
+    let count = socket.recv(&mut response)?;
     let received = SystemTime::now();
     let middle = sent + received.duration_since(sent).unwrap_or_default() / 2;
     let middle = middle.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    time(&answer[..count], &question[40..48])
+    time(&response[..count], &request[40..48])
         .map(|time| time - middle)
         .ok_or(io::ErrorKind::InvalidData.into())
 }
 
 /// Returns the time in a response, in seconds since 1970.
-fn time(answer: &[u8], nonce: &[u8]) -> Option<f64> {
+fn time(response: &[u8], nonce: &[u8]) -> Option<f64> {
     const SERVER: u8 = 4;
     const UNSYNCHRONIZED: u8 = 3;
-    if answer.len() < 48 || &answer[24..32] != nonce || answer[0] & 7 != SERVER {
+    if response.len() < 48 || &response[24..32] != nonce || response[0] & 7 != SERVER {
         return None;
     }
     // Stratum 0 is a kiss-o'-death packet; 16 means that the server is unsynchronized.
-    if answer[0] >> 6 == UNSYNCHRONIZED || !(1..16).contains(&answer[1]) {
+    if response[0] >> 6 == UNSYNCHRONIZED || !(1..16).contains(&response[1]) {
         return None;
     }
-    let word = |at: usize| {
-        u64::from(u32::from_be_bytes([answer[at], answer[at + 1], answer[at + 2], answer[at + 3]]))
+    let read_u32 = |at: usize| {
+        u64::from(u32::from_be_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]))
     };
-    let (mut seconds, fraction) = (word(40), word(44));
+    let (mut seconds, fraction) = (read_u32(40), read_u32(44));
     // The NTP counter wraps in 2036, so treat small values as times after the wrap.
     if seconds < 1 << 31 {
         seconds += 1 << 32;
@@ -161,35 +161,35 @@ fn resolve(name: &str) -> Option<Vec<IpAddr>> {
 fn query(server: IpAddr, name: &str) -> io::Result<Vec<IpAddr>> {
     let socket = socket((server, DNS_PORT).into())?;
     let id = std::process::id() as u16 ^ 0x5aa5;
-    let mut question = Vec::new();
+    let mut request = Vec::new();
     // One question, recursion desired.
     for word in [id, 0x0100, 1, 0, 0, 0] {
-        question.extend(word.to_be_bytes());
+        request.extend(word.to_be_bytes());
     }
     for label in name.split('.') {
-        question.push(label.len() as u8);
-        question.extend(label.as_bytes());
+        request.push(label.len() as u8);
+        request.extend(label.as_bytes());
     }
-    question.extend([0, 0, 1, 0, 1]);
-    socket.send(&question)?;
-    let mut answer = [0; 1232];
-    let count = socket.recv(&mut answer)?;
-    Ok(addresses(&answer[..count], &question).unwrap_or_default())
+    request.extend([0, 0, 1, 0, 1]);
+    socket.send(&request)?;
+    let mut response = [0; 1232];
+    let count = socket.recv(&mut response)?;
+    Ok(addresses(&response[..count], &request).unwrap_or_default())
 }
 
 /// Returns the IPv4 addresses in a DNS response (RFC 1035).
-fn addresses(answer: &[u8], question: &[u8]) -> Option<Vec<IpAddr>> {
+fn addresses(response: &[u8], request: &[u8]) -> Option<Vec<IpAddr>> {
     const ADDRESS: u16 = 1;
-    if answer.get(..2)? != &question[..2] {
+    if response.get(..2)? != &request[..2] {
         return None;
     }
-    let word = |at: usize| Some(u16::from_be_bytes([*answer.get(at)?, *answer.get(at + 1)?]));
-    let mut at = question.len();
+    let read_u16 = |at: usize| Some(u16::from_be_bytes([*response.get(at)?, *response.get(at + 1)?]));
+    let mut at = request.len();
     let mut found = Vec::new();
-    for _ in 0..word(6)? {
-        at = after_name(answer, at)?;
-        let (kind, length) = (word(at)?, usize::from(word(at + 8)?));
-        if let (ADDRESS, Some(&[a, b, c, d])) = (kind, answer.get(at + 10..at + 10 + length)) {
+    for _ in 0..read_u16(6)? {
+        at = after_name(response, at)?;
+        let (kind, length) = (read_u16(at)?, usize::from(read_u16(at + 8)?));
+        if let (ADDRESS, Some(&[a, b, c, d])) = (kind, response.get(at + 10..at + 10 + length)) {
             found.push([a, b, c, d].into());
         }
         at += 10 + length;
@@ -215,35 +215,35 @@ mod tests {
     #[test]
     fn only_synchronized_servers_are_trusted() {
         let nonce = [7; 8];
-        let mut answer = [0; 48];
-        (answer[0], answer[1]) = (0x24, 2);
-        answer[24..32].copy_from_slice(&nonce);
-        answer[40..48].copy_from_slice(&[0xe9, 0x2f, 0x8d, 0x80, 0x80, 0, 0, 0]);
+        let mut response = [0; 48];
+        (response[0], response[1]) = (0x24, 2);
+        response[24..32].copy_from_slice(&nonce);
+        response[40..48].copy_from_slice(&[0xe9, 0x2f, 0x8d, 0x80, 0x80, 0, 0, 0]);
         let right = f64::from(0xe92f_8d80u32) - NTP_TO_UNIX as f64 + 0.5;
-        assert_eq!(time(&answer, &nonce), Some(right));
-        assert_eq!(time(&answer, &[8; 8]), None, "an answer to somebody else");
-        assert_eq!(time(&answer[..40], &nonce), None);
+        assert_eq!(time(&response, &nonce), Some(right));
+        assert_eq!(time(&response, &[8; 8]), None, "an answer to somebody else");
+        assert_eq!(time(&response[..40], &nonce), None);
         for (at, value) in [(0, 0xe4), (0, 0x23), (1, 0), (1, 16)] {
-            let mut bad = answer;
+            let mut bad = response;
             bad[at] = value;
             assert_eq!(time(&bad, &nonce), None, "{at} {value}");
         }
-        answer[40..44].copy_from_slice(&[0, 0, 0, 1]);
-        assert!(time(&answer, &nonce).unwrap() > right, "after 2036");
+        response[40..44].copy_from_slice(&[0, 0, 0, 1]);
+        assert!(time(&response, &nonce).unwrap() > right, "after 2036");
     }
 
     #[test]
     fn addresses_of_a_name_are_found_behind_aliases() {
-        let question =
+        let request =
             [&[0, 9, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], b"\x01a\x00\x00\x01\x00\x01"].concat();
-        let mut answer = question.clone();
-        answer[7] = 2;
-        answer.extend(b"\xc0\x0c\x00\x05\x00\x01\x00\x00\x00\x00\x00\x03\x01b\x00");
-        answer.extend(b"\x01b\x00\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x0a\x00\x00\x01");
+        let mut response = request.clone();
+        response[7] = 2;
+        response.extend(b"\xc0\x0c\x00\x05\x00\x01\x00\x00\x00\x00\x00\x03\x01b\x00");
+        response.extend(b"\x01b\x00\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x0a\x00\x00\x01");
         let found: IpAddr = [10, 0, 0, 1].into();
-        assert_eq!(addresses(&answer, &question), Some(vec![found]));
-        assert_eq!(addresses(&answer[..answer.len() - 8], &question), None, "cut off");
-        answer[0] = 1;
-        assert_eq!(addresses(&answer, &question), None, "another's");
+        assert_eq!(addresses(&response, &request), Some(vec![found]));
+        assert_eq!(addresses(&response[..response.len() - 8], &request), None, "cut off");
+        response[0] = 1;
+        assert_eq!(addresses(&response, &request), None, "another's");
     }
 }

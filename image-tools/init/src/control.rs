@@ -62,20 +62,20 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
 }
 
 fn serve(stream: &UnixStream, sender: &SyncSender<PendingRequest>, wake: &io::PipeWriter) {
-    let answer = match read(stream) {
+    let response = match read(stream) {
         Ok(request) => {
-            let (reply, answer) = channel();
+            let (reply, response) = channel();
             let sent = sender.send(PendingRequest { request, reply }).is_ok();
             let mut wake = wake;
             if !sent || wake.write_all(&[1]).is_err() {
                 return;
             }
             // The sender is dropped if the node shuts down before responding.
-            answer.recv().unwrap_or(Reply::Refused("the node is shutting down".into()))
+            response.recv().unwrap_or(Reply::Refused("the node is shutting down".into()))
         }
         Err(error) => Reply::Refused(error.to_string()),
     };
-    let mut line = serde_json::to_vec(&answer).unwrap_or_default();
+    let mut line = serde_json::to_vec(&response).unwrap_or_default();
     line.push(b'\n');
     let mut stream = stream;
     if let Err(error) = stream.write_all(&line) {

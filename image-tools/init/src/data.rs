@@ -96,16 +96,16 @@ impl Superblock {
         const MAGIC: [u8; 2] = [0x53, 0xef];
         const STATE_ERRORS: u8 = 2;
         const INCOMPAT_64BIT: u32 = 0x80;
-        let word = |at: usize| {
+        let read_u32 = |at: usize| {
             u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
         };
-        if bytes[0x38..0x3a] != MAGIC || word(0x18) > 6 {
+        if bytes[0x38..0x3a] != MAGIC || read_u32(0x18) > 6 {
             return None;
         }
-        let high = if word(0x60) & INCOMPAT_64BIT != 0 { word(0x150) } else { 0 };
+        let high = if read_u32(0x60) & INCOMPAT_64BIT != 0 { read_u32(0x150) } else { 0 };
         Some(Superblock {
-            blocks: u64::from(high) << 32 | u64::from(word(0x4)),
-            block_bytes: 1024 << word(0x18),
+            blocks: u64::from(high) << 32 | u64::from(read_u32(0x4)),
+            block_bytes: 1024 << read_u32(0x18),
             errors: bytes[0x3a] & STATE_ERRORS != 0,
         })
     }
@@ -131,8 +131,8 @@ fn grow(disk: &Disk) -> io::Result<()> {
     }
     let entry = mbr.entry(DATA_PARTITION);
     let device = disk.partition(DATA_PARTITION);
-    let known = sectors(&device)?;
-    if known < entry.count {
+    let kernel_sectors = sectors(&device)?;
+    if kernel_sectors < entry.count {
         let (start, length) = (entry.start * SECTOR_BYTES, entry.count * SECTOR_BYTES);
         sys::resize_partition(&File::open(disk.path())?, DATA_PARTITION, start, length)?;
     }

@@ -35,10 +35,10 @@ impl Mbr {
     /// Returns a partition's entry. `number` is 1-based.
     pub fn entry(&self, number: u32) -> Entry {
         let entry = &self.0[MBR_ENTRIES + 16 * (number as usize - 1)..][..16];
-        let word = |at: usize| {
+        let read_u32 = |at: usize| {
             u64::from(u32::from_le_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]]))
         };
-        Entry { kind: entry[4], start: word(8), count: word(12) }
+        Entry { kind: entry[4], start: read_u32(8), count: read_u32(12) }
     }
 
     /// Returns whether the four partition types match a node's layout.
@@ -105,7 +105,7 @@ impl Disk {
     /// be corrupt.
     fn is_ours(&self) -> bool {
         let Ok(mbr) = self.read_mbr() else { return false };
-        let label = |number, place| self.label(mbr.entry(number).start, place);
+        let label = |number, field| self.label(mbr.entry(number).start, field);
         mbr.is_ours()
             && (label(DATA_PARTITION, EXT4_LABEL).is_some_and(|text| text == DATA_LABEL)
                 || label(1, FAT_LABEL).is_some_and(|text| text == CONFIG_LABEL))

@@ -35,15 +35,15 @@ pub fn gather() {
             }
         }
         let (ready, waits) = channel();
-        let told = thread::Builder::new().stack_size(64 << 10).spawn(move || {
+        let warning_thread = thread::Builder::new().stack_size(64 << 10).spawn(move || {
             if waits.recv_timeout(WARN_AFTER) == Err(RecvTimeoutError::Timeout) {
                 log("waiting for entropy: this CPU has no random number generator");
             }
         });
         save_seed(true);
         let _ = ready.send(());
-        if let Ok(told) = told {
-            let _ = told.join();
+        if let Ok(warning_thread) = warning_thread {
+            let _ = warning_thread.join();
         }
     };
     if let Err(error) = thread::Builder::new().stack_size(64 << 10).spawn(run) {
@@ -55,11 +55,11 @@ pub fn gather() {
 /// saves a seed only if entropy is available now.
 pub fn save_seed(wait: bool) {
     let path = state_dir().join(FILE);
-    let kept = sys::random(wait).and_then(|seed| {
+    let result = sys::random(wait).and_then(|seed| {
         fs::create_dir_all(state_dir())?;
         write_durably(&path, &seed)
     });
-    if let Err(error) = kept {
+    if let Err(error) = result {
         log(&format!("{}: {error}", path.display()));
     }
 }

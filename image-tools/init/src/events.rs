@@ -84,8 +84,8 @@ mod tests {
         let (subsystem, modalias) = ("usb".into(), Some("usb:v1".into()));
         let event = Event { added: true, subsystem, modalias, missed: false };
         assert_eq!(parse(text.as_bytes()), Some(event));
-        let gone = parse(b"remove@/x\0ACTION=remove\0SUBSYSTEM=net\0").unwrap();
-        assert!(!gone.added && gone.subsystem == "net");
+        let removed = parse(b"remove@/x\0ACTION=remove\0SUBSYSTEM=net\0").unwrap();
+        assert!(!removed.added && removed.subsystem == "net");
         assert_eq!(parse(b"libudev\0\xfe\xed\xca\xfe"), None);
         assert_eq!(parse(b""), None);
     }

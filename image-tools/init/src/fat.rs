@@ -52,7 +52,7 @@ pub fn path(name: &str) -> PathBuf {
 /// The partition is unmounted, full or unwritable. The file is left unchanged.
 pub fn write(name: &str, bytes: &[u8]) -> io::Result<()> {
     let path = path(name);
-    if fs::read(&path).is_ok_and(|there| there == bytes) {
+    if fs::read(&path).is_ok_and(|existing| existing == bytes) {
         return Ok(());
     }
     let writable = Writable::open()?;
@@ -74,18 +74,18 @@ pub fn remove(name: &str) -> io::Result<()> {
 }
 
 fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let there = fs::read(path).unwrap_or_default();
-    if let Some(length) = one_sector(&there, bytes) {
+    let existing = fs::read(path).unwrap_or_default();
+    if let Some(length) = one_sector(&existing, bytes) {
         let mut file = OpenOptions::new().write(true).open(path)?;
         file.write_all(&bytes[..length])?;
         return file.sync_all();
     }
-    let beside = path.with_extension("new");
-    let mut file = File::create(&beside)?;
+    let temp_path = path.with_extension("new");
+    let mut file = File::create(&temp_path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     drop(file);
-    if let Err(error) = written.and_then(|()| fs::rename(&beside, path)) {
-        let _ = fs::remove_file(&beside);
+    if let Err(error) = written.and_then(|()| fs::rename(&temp_path, path)) {
+        let _ = fs::remove_file(&temp_path);
         return Err(error);
     }
     let dir = File::open(path.parent().unwrap_or(Path::new("/")))?;
@@ -94,9 +94,9 @@ fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Returns the number of bytes to overwrite if the change is confined to the first sector. Disks
 /// write a single sector atomically.
-fn one_sector(there: &[u8], bytes: &[u8]) -> Option<usize> {
+fn one_sector(existing: &[u8], bytes: &[u8]) -> Option<usize> {
     let length = bytes.len().min(SECTOR_BYTES as usize);
-    (there.len() == bytes.len() && there[length..] == bytes[length..]).then_some(length)
+    (existing.len() == bytes.len() && existing[length..] == bytes[length..]).then_some(length)
 }
 
 #[cfg(test)]
@@ -110,8 +110,8 @@ mod tests {
         let a = write_grub(None, BootChoice::permanent(Slot::A)).unwrap();
         let b = write_grub(None, BootChoice { slot: Slot::B, once: Some(Slot::A) }).unwrap();
         assert_eq!(one_sector(&a, &b), Some(512));
-        let trial = BootChoice { slot: Slot::A, once: Some(Slot::B) };
-        let (a, b) = (write_autoboot(BootChoice::permanent(Slot::A)), write_autoboot(trial));
+        let trial_boot = BootChoice { slot: Slot::A, once: Some(Slot::B) };
+        let (a, b) = (write_autoboot(BootChoice::permanent(Slot::A)), write_autoboot(trial_boot));
         assert_eq!(one_sector(a.as_bytes(), b.as_bytes()), Some(a.len()));
         assert_eq!(one_sector(b"abc", b"ab"), None);
         assert_eq!(one_sector(&[0; 1024], &[1; 1024]), None);

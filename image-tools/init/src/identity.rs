@@ -37,10 +37,10 @@ impl MachineId {
     pub fn load_or_create() -> MachineId {
         let path = state_dir().join(FILE);
         let hardware = hardware_digest();
-        let kept = fs::read_to_string(&path).ok();
-        let kept = kept.as_deref().and_then(parse);
-        if let Some((id, here)) = kept
-            && here == hardware
+        let saved = fs::read_to_string(&path).ok();
+        let saved = saved.as_deref().and_then(parse);
+        if let Some((id, saved_hardware)) = saved
+            && saved_hardware == hardware
         {
             return MachineId { id: id.into(), moved: false };
         }
@@ -52,7 +52,7 @@ impl MachineId {
         if let Err(error) = keep() {
             log(&format!("failed to save the machine ID: {error}"));
         }
-        MachineId { id, moved: kept.is_some() }
+        MachineId { id, moved: saved.is_some() }
     }
 }
 
@@ -90,22 +90,22 @@ fn is_real_serial(serial: &[u8]) -> bool {
 /// Returns the device path and MAC address of each physical network interface.
 fn network_interfaces() -> Vec<(String, [u8; 6])> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return Vec::new() };
-    let card = |path: PathBuf| {
+    let interface = |path: PathBuf| {
         let device = fs::canonicalize(path.join("device")).ok()?;
         let address = fs::read_to_string(path.join("address")).ok()?;
         Some((device.to_string_lossy().into_owned(), parse_mac(&address)?))
     };
-    let mut found: Vec<_> = entries.flatten().filter_map(|entry| card(entry.path())).collect();
+    let mut found: Vec<_> = entries.flatten().filter_map(|entry| interface(entry.path())).collect();
     found.sort();
     found
 }
 
 /// Returns the node's default hostname. It is persisted, because network interfaces may change.
-pub fn hostname(machine: &MachineId) -> String {
+pub fn hostname(machine_id: &MachineId) -> String {
     let path = state_dir().join(NAME_FILE);
-    let kept = fs::read_to_string(&path).ok().filter(|name| !machine.moved && !name.is_empty());
-    kept.unwrap_or_else(|| {
-        let name = name(&machine.id);
+    let saved = fs::read_to_string(&path).ok().filter(|name| !machine_id.moved && !name.is_empty());
+    saved.unwrap_or_else(|| {
+        let name = name(&machine_id.id);
         // Without a data partition, the hostname is recomputed on every boot.
         let _ = write_durably(&path, name.as_bytes());
         name
@@ -136,11 +136,11 @@ pub fn hex(bytes: &[u8]) -> String {
 /// or the new content.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::io::Write;
-    let beside = path.with_extension("new");
-    let mut file = fs::File::create(&beside)?;
+    let temp_path = path.with_extension("new");
+    let mut file = fs::File::create(&temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&beside, path)?;
+    fs::rename(&temp_path, path)?;
     fs::File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
@@ -158,14 +158,14 @@ mod tests {
         assert_ne!(random_id(), random_id());
         assert_eq!(random_id().len(), 32);
         assert_eq!(hardware_digest(), hardware_digest());
-        for (serial, given) in [
+        for (serial, expected) in [
             (&b"10000000abcdef01\0"[..], true),
             (b"4c4c4544-0042-3510-8056-b4c04f4d3732\n", true),
             (b"00000000-0000-0000-0000-000000000000\n", false),
             (b"Not Specified\n", false),
             (b"", false),
         ] {
-            assert_eq!(is_real_serial(serial), given, "{}", String::from_utf8_lossy(serial));
+            assert_eq!(is_real_serial(serial), expected, "{}", String::from_utf8_lossy(serial));
         }
     }
 }

@@ -43,8 +43,8 @@ const READ_TIME: Duration = Duration::from_secs(5);
 /// panics and reboots.
 pub fn main() -> i32 {
     let arguments: Vec<String> = std::env::args().collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match words[..] {
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match args[..] {
         [net::dhcp::EVENT, event, ..] => net::dhcp::event(event),
         _ if std::process::id() != 1 => {
             log("bramble-init must run as PID 1");

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 /// they appear.
 const DEPTH_MAX: usize = 4;
 
-/// Loads the listed modules in order. Those after the marker line are loaded only until `there`
+/// Loads the listed modules in order. Those after the marker line are loaded only until `disk_present`
 /// reports the disk, because every driver takes time. Errors are not fatal: a module may find no
 /// device or not match this kernel.
-pub fn load_list(list: &Path, there: impl Fn() -> bool) {
+pub fn load_list(list: &Path, disk_present: impl Fn() -> bool) {
     let Ok(text) = fs::read_to_string(list) else { return };
     let mut needed = true;
     for path in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -25,7 +25,7 @@ pub fn load_list(list: &Path, there: impl Fn() -> bool) {
             needed = false;
             continue;
         }
-        if !needed && there() {
+        if !needed && disk_present() {
             return;
         }
         if let Err(error) = load_file(Path::new(path)) {
@@ -83,8 +83,8 @@ impl Modules {
         }
         for line in soft.lines() {
             if let ["softdep", name, rest @ ..] = &words(line)[..] {
-                let before = rest.iter().skip_while(|word| **word != "pre:").skip(1);
-                let before = before.take_while(|word| !word.ends_with(':'));
+                let before = rest.iter().skip_while(|token| **token != "pre:").skip(1);
+                let before = before.take_while(|token| !token.ends_with(':'));
                 modules
                     .before
                     .insert(normalize_name(name), before.map(|name| name.to_string()).collect());
@@ -95,12 +95,12 @@ impl Modules {
 
     /// Loads a module and its dependencies, by name or alias. Unknown names are ignored, because
     /// they are either built in or unavailable.
-    pub fn load(&mut self, wanted: &str) {
-        if !self.requested.insert(wanted.into()) {
+    pub fn load(&mut self, alias: &str) {
+        if !self.requested.insert(alias.into()) {
             return;
         }
         let mut files = Vec::new();
-        for name in self.resolve(wanted) {
+        for name in self.resolve(alias) {
             self.order(&name, &mut files);
         }
         for file in files {
@@ -119,12 +119,12 @@ impl Modules {
         }
     }
 
-    fn resolve(&self, wanted: &str) -> Vec<String> {
-        let name = normalize_name(wanted);
+    fn resolve(&self, alias: &str) -> Vec<String> {
+        let name = normalize_name(alias);
         if self.files.contains_key(&name) {
             return vec![name];
         }
-        let fits = self.aliases.iter().filter(|(pattern, _)| matches(pattern, wanted));
+        let fits = self.aliases.iter().filter(|(pattern, _)| matches(pattern, alias));
         fits.map(|(_, name)| name.clone()).collect()
     }
 

@@ -124,8 +124,8 @@ impl Node {
                 power::shut_down(how, self.services.pid(bramble::NAME), &mut self.watchdog);
             }
             let now = Instant::now();
-            let ask = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
-            let next = next_start.into_iter().chain(ask).chain([now + LOOP_INTERVAL]).min();
+            let next_poll = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
+            let next = next_start.into_iter().chain(next_poll).chain([now + LOOP_INTERVAL]).min();
             let pause = next.unwrap_or(now).saturating_duration_since(now);
             if let Err(error) = self.wait(pause) {
                 return error;
@@ -155,8 +155,8 @@ impl Node {
         if ready[1] {
             let mut byte = [0; 1];
             self.wake.read_exact(&mut byte)?;
-            if let Ok(asked) = self.requests.try_recv() {
-                self.handle_request(asked);
+            if let Ok(pending) = self.requests.try_recv() {
+                self.handle_request(pending);
             }
         }
         if ready.get(2) == Some(&true) {
@@ -303,13 +303,13 @@ impl Node {
         let mut complaints = self.warnings.clone();
         complaints.extend(self.network.warnings.iter().cloned());
         complaints.extend(self.network.unconnected(&self.config));
-        let trouble = self
+        let failure = self
             .services
             .recent_failures(bramble::NAME)
-            .filter(|(ends, _)| *ends >= CRASH_LOOP_EXITS);
+            .filter(|(exits, _)| *exits >= CRASH_LOOP_EXITS);
         let starts =
-            self.bramble_enabled && self.cluster_poll.cluster.is_none() && trouble.is_none();
-        let state = match (&self.cluster_poll.cluster, trouble) {
+            self.bramble_enabled && self.cluster_poll.cluster.is_none() && failure.is_none();
+        let state = match (&self.cluster_poll.cluster, failure) {
             _ if !self.bramble_enabled => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),

@@ -79,14 +79,14 @@ fn unmount_file_systems(watchdog: &Watchdog) {
 }
 
 /// Reaps processes and feeds the watchdog while a condition holds, up to a timeout.
-fn wait(most: Duration, watchdog: &Watchdog, mut so: impl FnMut() -> bool) {
+fn wait(timeout: Duration, watchdog: &Watchdog, mut so: impl FnMut() -> bool) {
     let start = Instant::now();
     loop {
         while !matches!(
             waitpid(None, Some(WaitPidFlag::WNOHANG)),
             Err(_) | Ok(WaitStatus::StillAlive)
         ) {}
-        if !so() || start.elapsed() > most {
+        if !so() || start.elapsed() > timeout {
             return;
         }
         watchdog.feed();
@@ -113,11 +113,11 @@ fn is_user_process(command: &[u8]) -> bool {
 }
 
 fn is_executor(command: &[u8]) -> bool {
-    let mut words = command.split(|byte| *byte == 0);
-    words
+    let mut args = command.split(|byte| *byte == 0);
+    args
         .next()
-        .is_some_and(|program| program.ends_with(b"bramble") || program == b"/proc/self/exe")
-        && words.next() == Some(b"executor")
+        .is_some_and(|binary| binary.ends_with(b"bramble") || binary == b"/proc/self/exe")
+        && args.next() == Some(b"executor")
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
         ] {
             assert_eq!(is_executor(command), executor);
         }
-        let own = Pid::this();
-        assert!(alive(own) && processes(is_user_process).contains(&own));
+        let own_pid = Pid::this();
+        assert!(alive(own_pid) && processes(is_user_process).contains(&own_pid));
     }
 }

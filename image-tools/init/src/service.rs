@@ -79,7 +79,7 @@ pub struct Services(Vec<Service>);
 impl Services {
     pub fn add(&mut self, spec: ServiceSpec) {
         let now = Instant::now();
-        let (pause, said) = (RESTART_DELAY_MIN, SharedOutput::default());
+        let (pause, output) = (RESTART_DELAY_MIN, SharedOutput::default());
         let service = Service {
             spec,
             pid: None,
@@ -87,7 +87,7 @@ impl Services {
             restart_delay: pause,
             next: now,
             exits: 0,
-            output: said,
+            output: output,
         };
         self.0.push(service);
     }
@@ -108,14 +108,14 @@ impl Services {
     /// Returns a service's recent exit count and its last lines of output.
     pub fn recent_failures(&self, name: &str) -> Option<(u32, Vec<String>)> {
         let service = self.find(name).filter(|service| service.exits > 0)?;
-        let said = service.output.lock().unwrap_or_else(PoisonError::into_inner);
-        Some((service.exits, said.lines.iter().cloned().collect()))
+        let output = service.output.lock().unwrap_or_else(PoisonError::into_inner);
+        Some((service.exits, output.lines.iter().cloned().collect()))
     }
 
     /// Returns a service's most recent warning.
     pub fn warning(&self, name: &str) -> Option<String> {
-        let said = &self.find(name)?.output;
-        said.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
+        let output = &self.find(name)?.output;
+        output.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
     }
 
     fn find(&self, name: &str) -> Option<&Service> {
@@ -174,7 +174,7 @@ impl Service {
     }
 }
 
-fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
+fn spawn(spec: &ServiceSpec, output: &SharedOutput) -> io::Result<Pid> {
     let mut command = Command::new(&spec.command[0]);
     command.args(&spec.command[1..]).stdin(Stdio::null()).env("PATH", super::PATH);
     // Use a separate process group, so that console keystrokes cannot signal the service.
@@ -196,16 +196,16 @@ fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
     // `command` holds write ends of the pipe, so the reader would never see EOF.
     drop(command);
     let log = Log::open(&spec.name)?;
-    let (said, shown) = (Arc::clone(said), spec.log_to_console);
+    let (output, log_to_console) = (Arc::clone(output), spec.log_to_console);
     std::thread::Builder::new()
         .stack_size(64 << 10)
-        .spawn(move || follow(reader, log, &said, shown))?;
+        .spawn(move || follow(reader, log, &output, log_to_console))?;
     // The main loop reaps all children, so there is no need to wait for this child.
     Ok(Pid::from_raw(child.id() as i32))
 }
 
 /// Reads a service's output until EOF.
-fn follow(reader: io::PipeReader, mut log: Log, said: &SharedOutput, shown: bool) {
+fn follow(reader: io::PipeReader, mut log: Log, output: &SharedOutput, log_to_console: bool) {
     let mut reader = BufReader::with_capacity(4096, reader);
     let mut line = Vec::new();
     while let Ok(count) = read_line(&mut reader, &mut line)
@@ -214,15 +214,15 @@ fn follow(reader: io::PipeReader, mut log: Log, said: &SharedOutput, shown: bool
         let text = strip_ansi(&String::from_utf8_lossy(&line));
         log.append(&text);
         let warning = warning(&text);
-        if shown || warning.is_some() || text.contains(" ERROR ") {
+        if log_to_console || warning.is_some() || text.contains(" ERROR ") {
             log_raw(&text);
         }
-        let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.warning = warning.or(said.warning.take());
-        if said.lines.len() == LAST_LINES {
-            said.lines.pop_front();
+        let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
+        output.warning = warning.or(output.warning.take());
+        if output.lines.len() == LAST_LINES {
+            output.lines.pop_front();
         }
-        said.lines.push_back(text);
+        output.lines.push_back(text);
     }
 }
 
@@ -334,8 +334,8 @@ mod tests {
         before.thread_set_mask().unwrap();
         let pid = services.pid("three").expect("it runs");
         kill(pid, Signal::SIGTERM).unwrap();
-        let ended = nix::sys::wait::waitpid(pid, None).unwrap();
-        assert!(matches!(ended, WaitStatus::Signaled(_, Signal::SIGTERM, _)), "{ended:?}");
+        let status = nix::sys::wait::waitpid(pid, None).unwrap();
+        assert!(matches!(status, WaitStatus::Signaled(_, Signal::SIGTERM, _)), "{status:?}");
     }
 
     #[test]
@@ -365,10 +365,10 @@ mod tests {
         writer.write_all(b"\n12:00  WARN bramble::node: still waiting: why").unwrap();
         writer.write_all(b"\n1\n2\n3\n4\nlast").unwrap();
         drop(writer);
-        let said = SharedOutput::default();
-        follow(reader, log, &said, false);
-        let said = said.lock().unwrap();
-        assert_eq!(said.lines, ["1", "2", "3", "4", "last"]);
-        assert_eq!(said.warning.as_deref(), Some("still waiting: why"));
+        let output = SharedOutput::default();
+        follow(reader, log, &output, false);
+        let output = output.lock().unwrap();
+        assert_eq!(output.lines, ["1", "2", "3", "4", "last"]);
+        assert_eq!(output.warning.as_deref(), Some("still waiting: why"));
     }
 }

@@ -35,8 +35,8 @@ impl Settings {
     /// Reads the settings from the CD if there is one, otherwise from the card. The drivers must
     /// already be loaded.
     pub fn read() -> Settings {
-        let card = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
-        let (config, left_out) = NodeConfig::read(&card);
+        let config_bytes = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
+        let (config, left_out) = NodeConfig::read(&config_bytes);
         let wait = config == NodeConfig::default() && left_out.is_empty() && is_virtual();
         let Some(cd) = read_cd(wait) else {
             return Settings { config, ignored_settings: left_out, founding: None };
@@ -44,8 +44,8 @@ impl Settings {
         log("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(text);
-        let founding = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
-        Settings { config, ignored_settings: left_out, founding }
+        let bootstrap = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
+        Settings { config, ignored_settings: left_out, founding: bootstrap }
     }
 }
 
@@ -66,7 +66,7 @@ fn read_cd(wait: bool) -> Option<Vec<u8>> {
 }
 
 /// Returns the content of the named file in a tar archive.
-fn file_in<'a>(tar: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+fn file_in<'a>(tar: &'a [u8], file_name: &str) -> Option<&'a [u8]> {
     let mut at = 0;
     loop {
         let head = tar.get(at..at + BLOCK)?;
@@ -76,7 +76,7 @@ fn file_in<'a>(tar: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
         }
         let size = usize::from_str_radix(text(&head[124..136])?.trim(), 8).ok()?;
         let content = tar.get(at + BLOCK..at.checked_add(BLOCK)?.checked_add(size)?)?;
-        if name.trim_start_matches("./") == wanted && matches!(head[156], b'0' | 0) {
+        if name.trim_start_matches("./") == file_name && matches!(head[156], b'0' | 0) {
             return Some(content);
         }
         at += BLOCK + size.next_multiple_of(BLOCK);

@@ -20,10 +20,10 @@ pub fn server(keys: &[String]) -> Result<Option<ServiceSpec>, String> {
     if !Path::new(PROGRAM).exists() {
         return Err("SSH keys are configured, but this image was built without dropbear".into());
     }
-    let kept = state_dir().join("dropbear");
-    let _ = fs::create_dir_all(&kept);
+    let key_dir = state_dir().join("dropbear");
+    let _ = fs::create_dir_all(&key_dir);
     let _ = fs::remove_dir_all(HOST_KEYS);
-    let _ = symlink(kept, HOST_KEYS);
+    let _ = symlink(key_dir, HOST_KEYS);
     write_file("/root/.ssh/authorized_keys", &(keys.join("\n") + "\n"), 0o600);
     let command = [PROGRAM, "-F", "-E", "-R", "-s", "-k"].map(String::from).to_vec();
     Ok(Some(ServiceSpec::background("ssh", command)))

@@ -59,7 +59,7 @@ fn boot() -> Result<Infallible, String> {
 
 fn wait_for_disk() -> Result<Disk, String> {
     let start = Instant::now();
-    let mut told = start;
+    let mut last_log = start;
     loop {
         if let Some(disk) = disk::find() {
             return Ok(disk);
@@ -70,8 +70,8 @@ fn wait_for_disk() -> Result<Disk, String> {
                 disk::disks().join(" ")
             ));
         }
-        if told.elapsed() > DISK_LOG_INTERVAL {
-            told = Instant::now();
+        if last_log.elapsed() > DISK_LOG_INTERVAL {
+            last_log = Instant::now();
             log(&format!("waiting for the boot disk; disks found: {}", disk::disks().join(" ")));
         }
         sleep(DISK_POLL_INTERVAL);
@@ -85,10 +85,10 @@ fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
     mount(Some(&device), SLOT_DIR, Some("vfat"), flags, Some("umask=077"))
         .map_err(|error| format!("failed to mount slot {slot} ({}): {error}", device.display()))?;
     let path = Path::new(SLOT_DIR).join(ROOT_FILE);
-    let named = |error: io::Error| format!("{}: {error}", path.display());
-    let file = File::open(&path).map_err(named)?;
+    let with_path = |error: io::Error| format!("{}: {error}", path.display());
+    let file = File::open(&path).map_err(with_path)?;
     // Hold the loop device open until the mount references it.
-    let (device, _held) = sys::attach_loop(&file).map_err(named)?;
+    let (device, _held) = sys::attach_loop(&file).map_err(with_path)?;
     let _ = fs::create_dir(NEW_ROOT);
     mount(Some(device.as_str()), NEW_ROOT, Some("squashfs"), MsFlags::MS_RDONLY, None::<&str>)
         .map_err(|error| format!("failed to mount the root of slot {slot}: {error}"))

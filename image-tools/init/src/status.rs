@@ -81,22 +81,22 @@ pub fn query(open_api: bool) -> io::Result<ClusterStatus> {
         code: String,
     }
     // The leader serves the first request and this node the second.
-    let (Some(answer), Some(own)) =
+    let (Some(cluster_status), Some(local_node)) =
         (get::<StatusResponse>("/v1/bramble/status")?, get::<NodeResponse>("/v1/bramble/node")?)
     else {
         // bramble is running but has no cluster state.
         return Ok(ClusterStatus::default());
     };
-    let agents = answer.agents.len();
-    let connected = answer.agents.into_iter().filter(|agent| agent.connected);
+    let agents = cluster_status.agents.len();
+    let connected = cluster_status.agents.into_iter().filter(|agent| agent.connected);
     let connected = connected.map(|agent| agent.id).collect();
-    let StatusResponse { version, leader, .. } = answer;
+    let StatusResponse { version, leader, .. } = cluster_status;
     // bramble rejects this request once a user exists.
     let code = match open_api || leader.is_none() {
         true => None,
         false => send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code),
     };
-    Ok(ClusterStatus { version, node_id: own.id, name: own.name, agents, leader, connected, code })
+    Ok(ClusterStatus { version, node_id: local_node.id, name: local_node.name, agents, leader, connected, code })
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> io::Result<Option<T>> {
@@ -112,18 +112,18 @@ fn send<T: DeserializeOwned>(method: &str, path: &str) -> io::Result<Option<T>> 
         "{method} {path} HTTP/1.0\r\nHost: node\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes())?;
-    let mut answer = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
-    let (head, body) = split(&answer).ok_or(io::ErrorKind::InvalidData)?;
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
+    let (head, body) = split(&response).ok_or(io::ErrorKind::InvalidData)?;
     if head.split_ascii_whitespace().nth(1).is_none_or(|code| code != "200") {
         return Ok(None);
     }
     Ok(Some(serde_json::from_slice(body)?))
 }
 
-fn split(answer: &[u8]) -> Option<(&str, &[u8])> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
-    Some((std::str::from_utf8(&answer[..end]).ok()?, &answer[end + 4..]))
+fn split(response: &[u8]) -> Option<(&str, &[u8])> {
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n")?;
+    Some((std::str::from_utf8(&response[..end]).ok()?, &response[end + 4..]))
 }
 
 /// The node status shown on the console and in `status.txt`.
@@ -150,8 +150,8 @@ impl Status {
     /// Renders `status.txt`, with CRLF line endings so that editors on any OS can display it.
     pub fn text(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.hostname, self.state), String::new()];
-        let trial = if self.on_trial { ", on trial" } else { "" };
-        lines.push(format!("image      {}, {}, slot {}{trial}", self.image, self.board, self.slot));
+        let trial_suffix = if self.on_trial { ", on trial" } else { "" };
+        lines.push(format!("image      {}, {}, slot {}{trial_suffix}", self.image, self.board, self.slot));
         if let Some(name) = &self.cluster_name {
             lines.push(format!("cluster    {name}"));
         }
@@ -174,8 +174,8 @@ impl Status {
         if let Some((_, address)) = self.addresses.first() {
             let port = self.api_port;
             lines.push(format!("API        http://{address}:{port}/"));
-            let given = self.cluster.as_ref().map(|cluster| cluster.name.as_str());
-            let name = given.filter(|name| !name.is_empty()).unwrap_or(&self.hostname);
+            let node_name = self.cluster.as_ref().map(|cluster| cluster.name.as_str());
+            let name = node_name.filter(|name| !name.is_empty()).unwrap_or(&self.hostname);
             lines.push(format!("           http://{name}.local:{port}/"));
         }
         if let Some(code) = self.cluster.as_ref().and_then(|cluster| cluster.code.as_deref()) {
@@ -226,7 +226,7 @@ impl StatusReporter {
         let now = Instant::now();
         if text != self.printed {
             for line in text.lines().filter(|line| !line.is_empty()) {
-                if !self.printed.lines().any(|told| told == line) {
+                if !self.printed.lines().any(|printed| printed == line) {
                     log(line);
                 }
             }
@@ -295,9 +295,9 @@ mod tests {
     #[test]
     fn status_writes_are_debounced_and_rate_limited() {
         let now = Instant::now();
-        let (told, written) = <_>::default();
+        let (printed, written) = <_>::default();
         let mut teller =
-            StatusReporter { printed: told, written, changed: now, last_write: None, start: now };
+            StatusReporter { printed, written, changed: now, last_write: None, start: now };
         assert!(!teller.is_due(false, now) && teller.is_due(false, now + DEBOUNCE));
         assert!(!teller.is_due(true, now + DEBOUNCE) && teller.is_due(true, now + START_MAX));
         teller.last_write = Some(now + DEBOUNCE);

@@ -49,31 +49,31 @@ pub enum StageError {
 /// # Errors
 /// The file is not an update for this board, or the data read back differs from the data written.
 pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageError> {
-    let named = |source| StageError::Open { path: path.display().to_string(), source };
-    let mut file = File::open(path).map_err(named)?;
+    let open_error = |source| StageError::Open { path: path.display().to_string(), source };
+    let mut file = File::open(path).map_err(open_error)?;
     let header = read_header(&mut file)?;
     if header.board != board {
         return Err(StageError::Board { theirs: header.board, ours: board.into() });
     }
-    let held = match digest(content(&mut file).map_err(named)?, header.unpacked) {
+    let actual_digest = match digest(content(&mut file).map_err(open_error)?, header.unpacked) {
         Err(error) if is_decompression_error(&error) => return Err(StageError::Damaged),
-        held => held.map_err(named)?,
+        actual_digest => actual_digest.map_err(open_error)?,
     };
-    if held != header.sha256 {
+    if actual_digest != header.sha256 {
         return Err(StageError::Damaged);
     }
     let mut slot =
         OpenOptions::new().read(true).write(true).open(device).map_err(StageError::Write)?;
-    let room = slot.seek(SeekFrom::End(0)).map_err(StageError::Write)?;
-    if header.filesystem > room {
-        return Err(StageError::Size { theirs: header.filesystem, ours: room });
+    let capacity = slot.seek(SeekFrom::End(0)).map_err(StageError::Write)?;
+    if header.filesystem > capacity {
+        return Err(StageError::Size { theirs: header.filesystem, ours: capacity });
     }
     log(&format!("writing {} to the spare slot, {} MiB", header.version, header.unpacked >> 20));
-    let content = content(&mut file).map_err(named)?;
-    let kept = copy(content, &mut slot, header.unpacked)
+    let content = content(&mut file).map_err(open_error)?;
+    let copied = copy(content, &mut slot, header.unpacked)
         .and_then(|()| read_back(&mut slot, header.unpacked));
-    let error = match kept {
-        Ok(held) if held == header.sha256 => return Ok(header.version),
+    let error = match copied {
+        Ok(actual_digest) if actual_digest == header.sha256 => return Ok(header.version),
         Ok(_) => StageError::ReadBack,
         Err(source) => StageError::Write(source),
     };
@@ -224,7 +224,7 @@ mod tests {
         let good = lab.header();
         let mut damaged = lab.content.clone();
         damaged[300_000] ^= 1;
-        let refused = [
+        let rejected = [
             lab.stage(&Header { board: "pi".into(), ..good.clone() }, &lab.content),
             lab.stage(&Header { filesystem: 500_001, ..good.clone() }, &lab.content),
             lab.stage(&good, &damaged),
@@ -232,9 +232,9 @@ mod tests {
             lab.stage_packed(&good, &packed(&lab.content)[..9_999]),
             lab.stage_packed(&good, &lab.content),
         ];
-        for refused in refused {
-            let refused = refused.unwrap_err();
-            assert!(!matches!(refused, StageError::Open { .. }), "{refused}");
+        for rejected in rejected {
+            let rejected = rejected.unwrap_err();
+            assert!(!matches!(rejected, StageError::Open { .. }), "{rejected}");
             assert_eq!(lab.slot(), vec![7; 500_000]);
         }
         let missing = write(Path::new("/nowhere"), Path::new("/nowhere"), "x86");

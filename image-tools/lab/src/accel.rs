@@ -42,23 +42,23 @@ impl Accel {
     /// # Errors
     /// KVM was requested but does not work, QEMU is not installed, or the probe was interrupted.
     pub fn select(
-        wanted: AccelMode,
-        place: &LabDir,
+        mode: AccelMode,
+        lab_dir: &LabDir,
         interrupt: &Interrupt,
     ) -> Result<Accel, LabError> {
-        let note = place.accel();
-        let known = fs::read_to_string(&note).unwrap_or_default();
-        let noted = [Accel::Kvm, Accel::Tcg].into_iter().find(|accel| accel.name() == known);
-        match (wanted, noted) {
+        let note = lab_dir.accel();
+        let cached = fs::read_to_string(&note).unwrap_or_default();
+        let noted = [Accel::Kvm, Accel::Tcg].into_iter().find(|accel| accel.name() == cached);
+        match (mode, noted) {
             (AccelMode::Tcg, _) => return Ok(Accel::Tcg),
             (AccelMode::Auto, Some(accel)) | (AccelMode::Kvm, Some(accel @ Accel::Kvm)) => {
                 return Ok(accel);
             }
             _ => {}
         }
-        let found = if kvm_works(place, interrupt)? { Accel::Kvm } else { Accel::Tcg };
+        let found = if kvm_works(lab_dir, interrupt)? { Accel::Kvm } else { Accel::Tcg };
         fs::write(&note, found.name()).with_context(failed_to("write", &note))?;
-        if wanted == AccelMode::Kvm && found != Accel::Kvm {
+        if mode == AccelMode::Kvm && found != Accel::Kvm {
             return Err(LabError::refused(
                 "KVM (/dev/kvm) cannot run a VM on this host. Omit --accel kvm to use \
                  emulation",
@@ -77,19 +77,19 @@ impl Accel {
 
 /// Returns whether KVM can boot the image. On some cloud hosts `/dev/kvm` opens and runs the
 /// firmware but hangs in the boot loader, so only booting an image proves that it works.
-fn kvm_works(place: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> {
+fn kvm_works(lab_dir: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> {
     if OpenOptions::new().read(true).write(true).open("/dev/kvm").is_err() {
         return Ok(false);
     }
-    let base = disks::latest(&place.images()?)?;
-    let files = place.probe_files()?;
-    let begun = Instant::now();
+    let base = disks::latest(&lab_dir.images()?)?;
+    let files = lab_dir.probe_files()?;
+    let started_at = Instant::now();
     let started = run(command(QEMU).args(arguments(&base, &files.console, &files.pid)));
     let spoke = || fs::metadata(&files.console).is_ok_and(|about| about.len() > 0);
     while started.is_ok()
         && !interrupt.received()
         && !spoke()
-        && begun.elapsed() < CONSOLE_OUTPUT_TIMEOUT
+        && started_at.elapsed() < CONSOLE_OUTPUT_TIMEOUT
     {
         sleep(POLL_INTERVAL);
     }
@@ -106,7 +106,7 @@ fn arguments(base: &Path, console: &Path, pid: &Path) -> Vec<String> {
     let disk = format!("file={},format=qcow2,if=none,id=disk", path(base));
     let console = format!("file,id=console,path={}", path(console));
     let pid = pid.display().to_string();
-    let words = [
+    let args = [
         "-nodefaults",
         "-no-user-config",
         "-daemonize",
@@ -136,5 +136,5 @@ fn arguments(base: &Path, console: &Path, pid: &Path) -> Vec<String> {
         PID_FILE,
         &pid,
     ];
-    words.map(String::from).to_vec()
+    args.map(String::from).to_vec()
 }

@@ -105,9 +105,9 @@ impl Api {
             .header("Content-Type", "application/json")
             .body(body.to_string());
         runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let answer = request.send().await?;
-            let status = answer.status();
-            Ok((status, answer.bytes().await?.to_vec()))
+            let response = request.send().await?;
+            let status = response.status();
+            Ok((status, response.bytes().await?.to_vec()))
         })
     }
 }
@@ -118,26 +118,26 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    /// Starts a server that sends one of `answers` per request. The thread returns the requests.
-    fn node(answers: &'static [&'static str]) -> (Api, std::thread::JoinHandle<Vec<String>>) {
+    /// Starts a server that sends one of `responses` per request. The thread returns the requests.
+    fn node(responses: &'static [&'static str]) -> (Api, std::thread::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = Api(listener.local_addr().unwrap());
-        let asked = std::thread::spawn(move || {
-            let one = |answer: &&str| {
+        let requests = std::thread::spawn(move || {
+            let serve_one = |response: &&str| {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut bytes = [0; 1024];
                 let read = stream.read(&mut bytes).unwrap();
-                stream.write_all(answer.as_bytes()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
                 String::from_utf8_lossy(&bytes[..read]).into_owned()
             };
-            answers.iter().map(one).collect()
+            responses.iter().map(serve_one).collect()
         });
-        (api, asked)
+        (api, requests)
     }
 
     #[test]
     fn only_valid_responses_are_parsed() {
-        let (api, asked) = node(&[
+        let (api, requests) = node(&[
             "HTTP/1.1 200 OK\r\n\r\npong",
             "HTTP/1.1 200 OK\r\nA: b\r\n\r\n{\"leader\":\"m1\",\"agents\":[{\"name\":\"a1\",\"connected\":true}]}",
             "HTTP/1.1 503 no\r\n\r\n{}",
@@ -153,10 +153,10 @@ mod tests {
         assert!(api.agents().is_none());
         assert!(api.set_roles("p1", &["slave_public"]));
         assert!(!api.set_roles("p1", &[]));
-        let asked = asked.join().unwrap();
-        assert!(asked[0].starts_with("GET /ping HTTP/1.1\r\n"), "{asked:?}");
-        assert!(asked[4].starts_with("PATCH /v1/bramble/agents/p1 "));
-        assert!(asked[4].ends_with("\r\n\r\n{\"roles\":[\"slave_public\"]}"));
+        let requests = requests.join().unwrap();
+        assert!(requests[0].starts_with("GET /ping HTTP/1.1\r\n"), "{requests:?}");
+        assert!(requests[4].starts_with("PATCH /v1/bramble/agents/p1 "));
+        assert!(requests[4].ends_with("\r\n\r\n{\"roles\":[\"slave_public\"]}"));
         // The server has exited.
         assert!(!api.responds());
     }

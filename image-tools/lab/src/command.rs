@@ -113,8 +113,8 @@ struct StatusArgs {
 
 impl LocationArgs {
     fn directory(&self) -> PathBuf {
-        let beside = self.config.parent().unwrap_or(Path::new("")).join(DIRECTORY);
-        self.dir.clone().unwrap_or(beside)
+        let default_dir = self.config.parent().unwrap_or(Path::new("")).join(DIRECTORY);
+        self.dir.clone().unwrap_or(default_dir)
     }
 }
 
@@ -189,9 +189,9 @@ mod tests {
 
     #[test]
     fn machines_and_their_files_are_named_in_any_order() {
-        let line = |words: &str| {
-            let words = format!("lab {words}");
-            Line::try_parse_from(words.split(' ')).map(|line| line.lab.verb)
+        let line = |command_line: &str| {
+            let command_line = format!("lab {command_line}");
+            Line::try_parse_from(command_line.split(' ')).map(|line| line.lab.verb)
         };
         let Ok(LabCommand::Up(args)) =
             line("up m1 --image x.img a1 --config some/f.yaml --accel tcg")

@@ -109,33 +109,33 @@ pub fn address_in(network: Ipv4Addr, last: u8) -> Ipv4Addr {
 /// # Errors
 /// The file is unreadable or invalid. The message gives the location and the expected format.
 pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
-    let place = path.display().to_string();
+    let location = path.display().to_string();
     let bytes = fs::read(path).map_err(|error| {
         let absent = error.kind() == ErrorKind::NotFound;
         let remedy = ". Pass the lab's config file with --config FILE";
         let text = format!("{error}{}", if absent { remedy } else { "" });
-        LabError::Config { place: place.clone(), text }
+        LabError::Config { place: location.clone(), text }
     })?;
     let text = bramble_image_format::text::read(&bytes);
-    let text = text.map_err(|e| LabError::Config { place: place.clone(), text: e.to_string() })?;
-    let machines = parse(&text, &place)?;
+    let text = text.map_err(|e| LabError::Config { place: location.clone(), text: e.to_string() })?;
+    let machines = parse(&text, &location)?;
     if text.lines().any(has_old_key) {
-        eprintln!("{place}: {} are ignored; use --image instead", OLD_KEYS.join(", "));
+        eprintln!("{location}: {} are ignored; use --image instead", OLD_KEYS.join(", "));
     }
     Ok(machines)
 }
 
 fn has_old_key(line: &str) -> bool {
-    let words = line.split([' ', '\t', '{', ',', '"', '\'']);
-    words.filter_map(|word| word.split_once(':')).any(|(key, _)| OLD_KEYS.contains(&key))
+    let tokens = line.split([' ', '\t', '{', ',', '"', '\'']);
+    tokens.filter_map(|token| token.split_once(':')).any(|(key, _)| OLD_KEYS.contains(&key))
 }
 
-/// Parses the machines in a config file. `place` is the file name for error messages.
+/// Parses the machines in a config file. `location` is the file name for error messages.
 ///
 /// # Errors
 /// See [`read`].
-pub fn parse(text: &str, place: &str) -> Result<Vec<Machine>, LabError> {
-    let wrong = |text: String| LabError::Config { place: place.into(), text };
+pub fn parse(text: &str, location: &str) -> Result<Vec<Machine>, LabError> {
+    let wrong = |text: String| LabError::Config { place: location.into(), text };
     let form = || wrong("define one machine per line, for example `m1: {type: master}`".into());
     let documents = Yaml::load_from_str(text).map_err(|error| wrong(error.to_string()))?;
     let machines = documents.first().and_then(Yaml::as_mapping).ok_or_else(form)?;
@@ -143,9 +143,9 @@ pub fn parse(text: &str, place: &str) -> Result<Vec<Machine>, LabError> {
         return Err(form());
     }
     let mut drafts = Vec::new();
-    for (name, given) in machines {
+    for (name, definition) in machines {
         let name = scalar_text(name).ok_or_else(form)?;
-        drafts.extend(Draft::read(&name, given).map_err(|text| wrong(format!("{name}: {text}")))?);
+        drafts.extend(Draft::read(&name, definition).map_err(|text| wrong(format!("{name}: {text}")))?);
     }
     with_addresses(drafts).map_err(wrong)
 }
@@ -173,19 +173,19 @@ impl<'y> Fields<'y> {
         format!("{key} is {value}; {form}")
     }
 
-    fn count(&self, key: &str, default: u32, least: u32, most: u32) -> Result<u32, String> {
+    fn count(&self, key: &str, default: u32, min: u32, max: u32) -> Result<u32, String> {
         let Some(value) = self.get(key) else { return Ok(default) };
         let number = value.as_integer().and_then(|number| u32::try_from(number).ok());
         number
-            .filter(|number| (least..=most).contains(number))
-            .ok_or_else(|| self.wrong(key, &format!("use a number from {least} to {most}")))
+            .filter(|number| (min..=max).contains(number))
+            .ok_or_else(|| self.wrong(key, &format!("use a number from {min} to {max}")))
     }
 
     fn check_keys(&self) -> Result<(), String> {
         let names = self.0.into_iter().flat_map(|fields| fields.keys());
         let unknown = names.map(|name| scalar_text(name).unwrap_or_else(|| shown(name)));
-        let known = |name: &String| KEYS.iter().chain(&OLD_KEYS).any(|key| key == name);
-        match unknown.into_iter().find(|name| !known(name)) {
+        let is_known = |name: &String| KEYS.iter().chain(&OLD_KEYS).any(|key| key == name);
+        match unknown.into_iter().find(|name| !is_known(name)) {
             Some(name) => Err(format!("unknown key {name}; valid keys: {}", KEYS.join(", "))),
             None => Ok(()),
         }
@@ -208,9 +208,9 @@ impl<'y> Fields<'y> {
         if value.as_str() == Some(IGNORED_TYPE) {
             return Ok(None);
         }
-        let known = Kind::ALL.into_iter().find(|kind| value.as_str() == Some(kind.name()));
+        let parsed = Kind::ALL.into_iter().find(|kind| value.as_str() == Some(kind.name()));
         let names = Kind::ALL.map(Kind::name).join(", ");
-        known.map(Some).ok_or_else(|| self.wrong("type", &format!("use one of {names}")))
+        parsed.map(Some).ok_or_else(|| self.wrong("type", &format!("use one of {names}")))
     }
 
     fn aliases(&self) -> Result<Vec<String>, String> {
@@ -219,7 +219,7 @@ impl<'y> Fields<'y> {
             let letter = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
             !name.is_empty() && name.chars().all(letter)
         };
-        let name = |one: &Yaml<'_>| scalar_text(one).filter(good);
+        let name = |alias: &Yaml<'_>| scalar_text(alias).filter(good);
         let names = value.as_sequence().and_then(|list| list.iter().map(name).collect());
         names.ok_or_else(|| self.wrong("aliases", "use a list of hostnames, like [a.test]"))
     }
@@ -227,16 +227,16 @@ impl<'y> Fields<'y> {
 
 impl Draft {
     /// Parses one machine. Returns `None` if its type is ignored.
-    fn read(name: &str, given: &Yaml<'_>) -> Result<Option<Draft>, String> {
+    fn read(name: &str, definition: &Yaml<'_>) -> Result<Option<Draft>, String> {
         if !is_name(name) {
             return Err("a name must be at most 63 letters, digits and '-', with no '-' at the \
                  start or end"
                 .into());
         }
-        if !given.is_null() && given.as_mapping().is_none() {
+        if !definition.is_null() && definition.as_mapping().is_none() {
             return Err("expected {key: value, ...}".into());
         }
-        let fields = Fields(given.as_mapping());
+        let fields = Fields(definition.as_mapping());
         fields.check_keys()?;
         let (kind, ip) = (fields.kind()?, fields.ip()?);
         let memory_mib = fields.count("memory", MEMORY_MIB, MEMORY_MIB_MIN, MEMORY_MIB_MAX)?;
@@ -268,12 +268,12 @@ fn is_name(text: &str) -> bool {
 
 /// Assigns missing addresses and checks that all addresses are unique and in one network.
 fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
-    let mut taken = BTreeSet::new();
-    let given: Vec<_> = drafts.iter().filter_map(|draft| draft.ip).collect();
-    if let Some(twice) = given.iter().find(|ip| !taken.insert(**ip)) {
+    let mut used_ips = BTreeSet::new();
+    let explicit_ips: Vec<_> = drafts.iter().filter_map(|draft| draft.ip).collect();
+    if let Some(twice) = explicit_ips.iter().find(|ip| !used_ips.insert(**ip)) {
         return Err(format!("ip {twice} is assigned to two machines; change one of them"));
     }
-    let networks: BTreeSet<_> = given.iter().copied().map(network_of).collect();
+    let networks: BTreeSet<_> = explicit_ips.iter().copied().map(network_of).collect();
     if networks.len() > 1 {
         let networks: Vec<_> = networks.iter().map(ToString::to_string).collect();
         return Err(format!(
@@ -283,14 +283,14 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
         ));
     }
     let network = networks.first().copied().unwrap_or(NETWORK);
-    let mut free = FREE.map(|last| address_in(network, last)).filter(move |ip| !taken.contains(ip));
-    let mut named = |draft: Draft| -> Result<Machine, String> {
+    let mut free = FREE.map(|last| address_in(network, last)).filter(move |ip| !used_ips.contains(ip));
+    let mut assign_address = |draft: Draft| -> Result<Machine, String> {
         let name = &draft.machine.name;
         let none = || format!("no free address for {name}; set its ip");
         let ip = draft.ip.or_else(|| free.next()).ok_or_else(none)?;
         Ok(Machine { ip, ..draft.machine })
     };
-    drafts.into_iter().map(&mut named).collect()
+    drafts.into_iter().map(&mut assign_address).collect()
 }
 
 /// Returns a scalar as text, because YAML may parse a name as a number or boolean.

@@ -24,35 +24,35 @@ pub struct Destroyed {
 /// The lab or a machine does not exist, the remaining masters would lose quorum (unless `force`),
 /// or removal failed.
 pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destroyed, LabError> {
-    let Some(place) = LabDir::open(directory)? else {
+    let Some(lab_dir) = LabDir::open(directory)? else {
         if names.is_empty() {
             return Ok(Destroyed::default());
         }
         return Err(LabError::refused(format!("no lab found in {}", directory.display())));
     };
-    let _alone = place.try_lock()?;
-    let machines = place.machines()?;
-    let made: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
-    if let Some(name) = names.iter().find(|name| !made.contains(name)) {
-        let made = if made.is_empty() { "none".into() } else { made.join(", ") };
+    let _alone = lab_dir.try_lock()?;
+    let machines = lab_dir.machines()?;
+    let existing: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
+    if let Some(name) = names.iter().find(|name| !existing.contains(name)) {
+        let existing = if existing.is_empty() { "none".into() } else { existing.join(", ") };
         return Err(LabError::refused(format!(
-            "machine {name} does not exist. Existing machines: {made}"
+            "machine {name} does not exist. Existing machines: {existing}"
         )));
     }
-    let wanted = |name: &String| names.is_empty() || names.contains(name);
-    let (gone, stay): (Vec<_>, Vec<_>) = made.iter().cloned().partition(wanted);
+    let is_selected = |name: &String| names.is_empty() || names.contains(name);
+    let (removed, stay): (Vec<_>, Vec<_>) = existing.iter().cloned().partition(is_selected);
     if stay.is_empty() {
-        remove_lab(place)?;
-        return Ok(Destroyed { machines: gone, lab: true, leaderless: false });
+        remove_lab(lab_dir)?;
+        return Ok(Destroyed { machines: removed, lab: true, leaderless: false });
     }
     let described: Vec<_> = machines.into_iter().filter_map(|(_, machine)| machine).collect();
     let mut masters = described.iter().filter(|machine| machine.kind.is_voter()).peekable();
-    let leaderless = masters.peek().is_some() && masters.all(|one| gone.contains(&one.name));
+    let leaderless = masters.peek().is_some() && masters.all(|master| removed.contains(&master.name));
     if !force {
-        check_quorum(&voters(&described, &stay), &made, &gone)?;
+        check_quorum(&voters(&described, &stay), &existing, &removed)?;
     }
-    gone.iter().try_for_each(|name| remove_machine(&place, name))?;
-    Ok(Destroyed { machines: gone, lab: false, leaderless })
+    removed.iter().try_for_each(|name| remove_machine(&lab_dir, name))?;
+    Ok(Destroyed { machines: removed, lab: false, leaderless })
 }
 
 /// Returns the voters' names from the first remaining machine that responds. If none does, for
@@ -73,17 +73,17 @@ fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
 
 /// Refuses to remove masters if the rest would lose quorum, because new masters could not join
 /// then. Stopped masters count too, since they may be restarted.
-fn check_quorum(voters: &[String], made: &[String], gone: &[String]) -> Result<(), LabError> {
-    let there: Vec<_> = voters.iter().filter(|name| made.contains(name)).collect();
-    let left = there.iter().filter(|name| !gone.contains(name)).count();
+fn check_quorum(voters: &[String], existing: &[String], removed: &[String]) -> Result<(), LabError> {
+    let existing_voters: Vec<_> = voters.iter().filter(|name| existing.contains(name)).collect();
+    let left = existing_voters.iter().filter(|name| !removed.contains(name)).count();
     let decide = |count: usize| count * 2 > voters.len();
-    if !decide(there.len()) || decide(left) {
+    if !decide(existing_voters.len()) || decide(left) {
         return Ok(());
     }
     Err(LabError::refused(format!(
         "without {} the cluster has {left} of its {} masters and loses quorum permanently. \
          Omit the machine names to remove the whole lab, or use --force",
-        gone.join(", "),
+        removed.join(", "),
         voters.len()
     )))
 }
@@ -92,11 +92,11 @@ fn check_quorum(voters: &[String], made: &[String], gone: &[String]) -> Result<(
 ///
 /// # Errors
 /// The QEMU process does not exit.
-pub fn halt(place: &LabDir, name: &str) -> Result<(), LabError> {
-    machine::stop(&place.files(name))?;
-    let made = place.machines()?.into_iter().find(|(made, _)| made == name);
-    if let Some((_, Some(machine))) = made {
-        place.network().remove_tap(machine.ip);
+pub fn halt(lab_dir: &LabDir, name: &str) -> Result<(), LabError> {
+    machine::stop(&lab_dir.files(name))?;
+    let existing = lab_dir.machines()?.into_iter().find(|(existing, _)| existing == name);
+    if let Some((_, Some(machine))) = existing {
+        lab_dir.network().remove_tap(machine.ip);
     }
     Ok(())
 }
@@ -105,22 +105,22 @@ pub fn halt(place: &LabDir, name: &str) -> Result<(), LabError> {
 ///
 /// # Errors
 /// The QEMU process does not exit, or the machine's files cannot be removed.
-pub fn remove_machine(place: &LabDir, name: &str) -> Result<(), LabError> {
-    halt(place, name)?;
-    place.remove_machine(name)
+pub fn remove_machine(lab_dir: &LabDir, name: &str) -> Result<(), LabError> {
+    halt(lab_dir, name)?;
+    lab_dir.remove_machine(name)
 }
 
 /// Removes the lab.
 ///
 /// # Errors
 /// [`remove_machine`] fails, or the network cannot be removed.
-pub fn remove_lab(place: LabDir) -> Result<(), LabError> {
-    for (name, _) in place.machines()? {
-        remove_machine(&place, &name)?;
+pub fn remove_lab(lab_dir: LabDir) -> Result<(), LabError> {
+    for (name, _) in lab_dir.machines()? {
+        remove_machine(&lab_dir, &name)?;
     }
-    machine::stop(&place.probe_files()?)?;
-    place.network().remove()?;
-    place.remove()
+    machine::stop(&lab_dir.probe_files()?)?;
+    lab_dir.network().remove()?;
+    lab_dir.remove()
 }
 
 #[cfg(test)]
@@ -131,16 +131,16 @@ mod tests {
     #[test]
     fn destroy_preserves_quorum() {
         let names = |text: &str| text.split_whitespace().map(String::from).collect::<Vec<_>>();
-        let refused = |made: &str, gone: &str| {
-            let refused = check_quorum(&names("m1 m2 m3"), &names(made), &names(gone));
-            refused.err().map(|error| error.to_string())
+        let quorum_error = |existing: &str, removed: &str| {
+            let quorum_error = check_quorum(&names("m1 m2 m3"), &names(existing), &names(removed));
+            quorum_error.err().map(|error| error.to_string())
         };
-        assert_eq!(refused("m1 m2 m3 a1", "m2 a1"), None);
-        let said = refused("m1 m2 m3", "m2 m3").unwrap();
-        assert!(said.contains("without m2, m3") && said.contains("1 of its 3 masters"), "{said}");
-        assert!(refused("m1 m2", "m2").is_some());
+        assert_eq!(quorum_error("m1 m2 m3 a1", "m2 a1"), None);
+        let message = quorum_error("m1 m2 m3", "m2 m3").unwrap();
+        assert!(message.contains("without m2, m3") && message.contains("1 of its 3 masters"), "{message}");
+        assert!(quorum_error("m1 m2", "m2").is_some());
         // If quorum is already lost, the rest may be removed.
-        assert_eq!(refused("m1", "m1"), None);
+        assert_eq!(quorum_error("m1", "m1"), None);
         assert!(check_quorum(&[], &names("m1"), &names("m1")).is_ok());
     }
 

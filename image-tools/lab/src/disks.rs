@@ -22,8 +22,8 @@ const DISK_BYTES: u64 = 8 << 30;
 ///
 /// # Errors
 /// No image was given and the lab has none, the image is not for x86, or copying failed.
-pub fn base(place: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
-    let directory = place.images()?;
+pub fn base(lab_dir: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
+    let directory = lab_dir.images()?;
     let Some(image) = image else { return latest(&directory) };
     let release = release(image)?;
     if release.board != "x86" {
@@ -36,11 +36,11 @@ pub fn base(place: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
     let copy = directory.join(format!("{}.qcow2", digest(image)?));
     if !copy.exists() {
         let work = WorkDir::new(&directory)?;
-        let made = work.path("image");
+        let converted = work.path("image");
         let mut convert = command(QEMU_IMG);
-        convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(image).arg(&made);
+        convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(image).arg(&converted);
         run(&mut convert)?;
-        fs::rename(&made, &copy).with_context(failed_to("write", &copy))?;
+        fs::rename(&converted, &copy).with_context(failed_to("write", &copy))?;
     }
     Ok(copy)
 }
@@ -62,11 +62,11 @@ fn digest(image: &Path) -> Result<String, LabError> {
 pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
     let entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
     let paths = entries.flatten().map(|entry| entry.path());
-    let images = paths.filter(|path| path.extension().is_some_and(|end| end == "qcow2"));
-    let made = |path: &PathBuf| {
+    let images = paths.filter(|path| path.extension().is_some_and(|extension| extension == "qcow2"));
+    let modified_at = |path: &PathBuf| {
         path.metadata().and_then(|about| about.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
     };
-    images.max_by_key(made).ok_or_else(|| {
+    images.max_by_key(modified_at).ok_or_else(|| {
         LabError::refused(
             "the lab has no image. Pass --image FILE; `bramble-image build --board x86` \
              creates one",
@@ -79,11 +79,11 @@ pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
 /// # Errors
 /// `qemu-img` failed.
 pub fn make(base: &Path, files: &MachineFiles) -> Result<(), LabError> {
-    let beside = files.disk.with_extension("new");
+    let temp_path = files.disk.with_extension("new");
     let mut create = command(QEMU_IMG);
-    create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]).arg(base).arg(&beside);
+    create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]).arg(base).arg(&temp_path);
     run(create.arg(DISK_BYTES.to_string()))?;
-    Ok(fs::rename(&beside, &files.disk).with_context(failed_to("write", &files.disk))?)
+    Ok(fs::rename(&temp_path, &files.disk).with_context(failed_to("write", &files.disk))?)
 }
 
 #[cfg(test)]

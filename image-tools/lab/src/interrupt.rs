@@ -18,22 +18,22 @@ impl Interrupt {
     /// # Errors
     /// The handlers cannot be installed.
     pub fn listen() -> Result<Interrupt, LabError> {
-        let asked = Interrupt::default();
+        let interrupt = Interrupt::default();
         let doing = || "failed to install signal handlers".to_string();
         let runtime =
             runtime::Builder::new_current_thread().enable_all().build().with_context(doing)?;
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let listening = runtime.block_on(async { kinds.map(signal) });
-        for mut one in listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)? {
-            let asked = asked.clone();
+        for mut listener in listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)? {
+            let interrupt = interrupt.clone();
             runtime.spawn(async move {
-                while one.recv().await.is_some() {
-                    asked.0.store(true, Ordering::Relaxed);
+                while listener.recv().await.is_some() {
+                    interrupt.0.store(true, Ordering::Relaxed);
                 }
             });
         }
         thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
-        Ok(asked)
+        Ok(interrupt)
     }
 
     /// Returns whether a signal has arrived.

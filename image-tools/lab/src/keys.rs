@@ -21,7 +21,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Reads the keys in `directory`, or creates them with the bramble binary (`given`, or
+    /// Reads the keys in `directory`, or creates them with the bramble binary (`binary_override`, or
     /// auto-detected). `founded` means that the lab already has a master; otherwise a node
     /// bootstraps the cluster with the original token.
     ///
@@ -29,35 +29,35 @@ impl Keys {
     /// The bramble binary is missing or failed.
     pub fn load_or_create(
         directory: &Path,
-        given: Option<&Path>,
+        binary_override: Option<&Path>,
         founded: bool,
     ) -> Result<Keys, LabError> {
         if !directory.exists() {
             // Create the keys in a temporary directory, so that an interrupted run leaves no
             // partial set.
-            let beside = directory.with_extension("new");
-            let _ = fs::remove_dir_all(&beside);
-            let program = bramble::find_binary(given)?.ok_or_else(|| {
+            let temp_dir = directory.with_extension("new");
+            let _ = fs::remove_dir_all(&temp_dir);
+            let binary = bramble::find_binary(binary_override)?.ok_or_else(|| {
                 DiskError::Refused(
                     "cannot create the lab's keys: bramble binary not found. Run `make \
                      build` or pass --bramble FILE"
                         .into(),
                 )
             })?;
-            let mut command = super::machine::command(&program.to_string_lossy());
-            run(command.args(["cluster", "new", CLUSTER, "--out"]).arg(&beside))?;
-            ssh::make_key(&beside)?;
-            fs::rename(&beside, directory).with_context(failed_to("create", directory))?;
+            let mut command = super::machine::command(&binary.to_string_lossy());
+            run(command.args(["cluster", "new", CLUSTER, "--out"]).arg(&temp_dir))?;
+            ssh::make_key(&temp_dir)?;
+            fs::rename(&temp_dir, directory).with_context(failed_to("create", directory))?;
         }
-        let read = |end: &str| {
-            let path = directory.join(format!("{CLUSTER}.{end}"));
+        let read = |extension: &str| {
+            let path = directory.join(format!("{CLUSTER}.{extension}"));
             fs::read(&path).with_context(failed_to("read", &path))
         };
-        let founding = read("founding")?;
-        let first = token_of(&founding);
+        let bootstrap = read("founding")?;
+        let first = token_of(&bootstrap);
         let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
-        let founding = Some(founding).filter(|_| !founded || token == first);
-        let keys = Keys { token, founding, ssh: ssh::public_key(directory)? };
+        let bootstrap = Some(bootstrap).filter(|_| !founded || token == first);
+        let keys = Keys { token, founding: bootstrap, ssh: ssh::public_key(directory)? };
         if founded { Ok(keys) } else { keys.with_token(directory, first) }
     }
 
@@ -74,8 +74,8 @@ impl Keys {
     fn with_token(self, directory: &Path, token: String) -> Result<Keys, LabError> {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));
-            let beside = path.with_extension("new");
-            let written = fs::write(&beside, &token).and_then(|()| fs::rename(&beside, &path));
+            let temp_path = path.with_extension("new");
+            let written = fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
             written.with_context(failed_to("write", &path))?;
         }
         Ok(Keys { token, ..self })
@@ -90,24 +90,24 @@ mod tests {
     #[test]
     fn keys_are_created_once_and_atomically() {
         let dir = tempfile::tempdir().unwrap();
-        let (keys, program) = (dir.path().join("keys"), dir.path().join("bramble"));
-        let said = Keys::load_or_create(&keys, Some(&program), false).err().unwrap().to_string();
-        assert!(said.contains("--bramble"), "{said}");
+        let (keys, binary) = (dir.path().join("keys"), dir.path().join("bramble"));
+        let message = Keys::load_or_create(&keys, Some(&binary), false).err().unwrap().to_string();
+        assert!(message.contains("--bramble"), "{message}");
         let script = |text: &str| {
-            fs::write(&program, format!("#!/bin/sh\nset -e\n{text}\n")).unwrap();
-            fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+            fs::write(&binary, format!("#!/bin/sh\nset -e\n{text}\n")).unwrap();
+            fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         };
         script("mkdir \"$5\"; echo half > \"$5/lab.founding\"; echo no luck >&2; exit 1");
-        let said = Keys::load_or_create(&keys, Some(&program), false).err().unwrap().to_string();
-        assert!(said.contains("no luck") && !keys.exists(), "{said}");
+        let message = Keys::load_or_create(&keys, Some(&binary), false).err().unwrap().to_string();
+        assert!(message.contains("no luck") && !keys.exists(), "{message}");
         script(
             "[ \"$1 $2 $3 $4\" = \"cluster new lab --out\" ]; mkdir \"$5\"; echo token: first > \"$5/lab.founding\"; echo first > \"$5/lab.token\"",
         );
-        let made = Keys::load_or_create(&keys, Some(&program), false).unwrap();
-        let founding = Some(&b"token: first\n"[..]);
-        assert_eq!((made.token.as_str(), made.founding.as_deref()), ("first", founding));
-        assert!(made.ssh.starts_with("ssh-ed25519 ") && made.ssh.ends_with(" lab"), "{}", made.ssh);
-        let joined = made.join(&keys, Some("another".into())).unwrap();
+        let created = Keys::load_or_create(&keys, Some(&binary), false).unwrap();
+        let bootstrap = Some(&b"token: first\n"[..]);
+        assert_eq!((created.token.as_str(), created.founding.as_deref()), ("first", bootstrap));
+        assert!(created.ssh.starts_with("ssh-ed25519 ") && created.ssh.ends_with(" lab"), "{}", created.ssh);
+        let joined = created.join(&keys, Some("another".into())).unwrap();
         assert_eq!((joined.token.as_str(), joined.founding), ("another", None));
         // Later calls do not run bramble, and a new token drops the bootstrap file.
         let later =
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!((later(true).token.as_str(), later(true).founding), ("another", None));
         assert_eq!(
             (later(false).token.as_str(), later(false).founding.as_deref()),
-            ("first", founding)
+            ("first", bootstrap)
         );
     }
 }

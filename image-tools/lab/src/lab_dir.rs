@@ -107,26 +107,26 @@ impl LabDir {
         directory: &Path,
         machines: &[Machine],
     ) -> Result<(LabDir, bool), LabError> {
-        let taken: Vec<_> = machines.iter().map(|machine| machine.ip).collect();
-        let network = network_of(taken[0]);
-        if let Some(place) = LabDir::open(directory)? {
-            let there = place.description;
-            let shown = directory.display();
-            if there.network != network {
+        let used_ips: Vec<_> = machines.iter().map(|machine| machine.ip).collect();
+        let network = network_of(used_ips[0]);
+        if let Some(lab_dir) = LabDir::open(directory)? {
+            let existing = lab_dir.description;
+            let display_path = directory.display();
+            if existing.network != network {
                 return Err(LabError::refused(format!(
-                    "the lab in {shown} uses network {}, but the config file specifies \
+                    "the lab in {display_path} uses network {}, but the config file specifies \
                      {network}. Destroy the lab first or choose another with --dir",
-                    there.network
+                    existing.network
                 )));
             }
-            if taken.contains(&there.host) {
+            if used_ips.contains(&existing.host) {
                 return Err(LabError::refused(format!(
-                    "{} is this host's address in the lab in {shown}. Assign the machine \
+                    "{} is this host's address in the lab in {display_path}. Assign the machine \
                      another address",
-                    there.host
+                    existing.host
                 )));
             }
-            return Ok((place, false));
+            return Ok((lab_dir, false));
         }
         create_private_dir(directory)?;
         let mut entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
@@ -137,12 +137,12 @@ impl LabDir {
             )));
         }
         let top = directory.canonicalize().with_context(failed_to("resolve", directory))?;
-        let place = LabDir {
+        let lab_dir = LabDir {
             top,
-            description: Description { network, host: host_address(network, &taken)? },
+            description: Description { network, host: host_address(network, &used_ips)? },
         };
-        write_json(&place.top.join(DESCRIPTION), &place.description)?;
-        Ok((place, true))
+        write_json(&lab_dir.top.join(DESCRIPTION), &lab_dir.description)?;
+        Ok((lab_dir, true))
     }
 
     pub fn keys(&self) -> PathBuf {
@@ -205,16 +205,16 @@ impl LabDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.with_context(failed_to("read", &path))?,
         };
-        let mut made = Vec::new();
+        let mut machines = Vec::new();
         for entry in entries {
             let name = entry.with_context(failed_to("read", &path))?.file_name();
             let name = name.to_string_lossy().into_owned();
             let text = fs::read(self.files(&name).description).ok();
             let machine = text.and_then(|text| serde_json::from_slice(&text).ok());
-            made.push((name, machine));
+            machines.push((name, machine));
         }
-        made.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(made)
+        machines.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(machines)
     }
 
     /// Acquires the lab's exclusive lock without blocking.
@@ -291,10 +291,10 @@ fn remove(path: &Path) -> Result<(), LabError> {
 }
 
 fn write_json(path: &Path, value: &impl Serialize) -> Result<(), LabError> {
-    let beside = path.with_extension("new");
+    let temp_path = path.with_extension("new");
     let text = serde_json::to_vec(value).map_err(io::Error::from);
-    let written = text.and_then(|text| fs::write(&beside, text));
-    Ok(written.and_then(|()| fs::rename(&beside, path)).with_context(failed_to("write", path))?)
+    let written = text.and_then(|text| fs::write(&temp_path, text));
+    Ok(written.and_then(|()| fs::rename(&temp_path, path)).with_context(failed_to("write", path))?)
 }
 
 #[cfg(test)]
@@ -313,36 +313,36 @@ mod tests {
         let top = dir.path().join("some/lab");
         assert!(LabDir::open(&top).unwrap().is_none());
         let of = machines("m1: {ip: 10.1.2.1}\na1: {ip: 10.1.2.3}");
-        let (place, new) = LabDir::open_or_make(&top, &of).unwrap();
+        let (lab_dir, new) = LabDir::open_or_make(&top, &of).unwrap();
         assert!(new && top.metadata().unwrap().mode() & 0o777 == 0o700);
-        assert_eq!(place.description.host, Ipv4Addr::new(10, 1, 2, 2));
-        let files = place.save_machine(&of[1]).unwrap();
-        assert!(files.exist() && !place.files("m1").exist());
-        fs::create_dir(place.files("half").top).unwrap();
-        let made = place.machines().unwrap();
-        assert_eq!(made, [("a1".into(), Some(of[1].clone())), ("half".into(), None)]);
-        let alone = place.try_lock().unwrap();
-        assert!(place.try_lock().unwrap_err().to_string().contains("command is running"));
-        drop(alone);
+        assert_eq!(lab_dir.description.host, Ipv4Addr::new(10, 1, 2, 2));
+        let files = lab_dir.save_machine(&of[1]).unwrap();
+        assert!(files.exist() && !lab_dir.files("m1").exist());
+        fs::create_dir(lab_dir.files("half").top).unwrap();
+        let saved = lab_dir.machines().unwrap();
+        assert_eq!(saved, [("a1".into(), Some(of[1].clone())), ("half".into(), None)]);
+        let lock = lab_dir.try_lock().unwrap();
+        assert!(lab_dir.try_lock().unwrap_err().to_string().contains("command is running"));
+        drop(lock);
         // The same lab is reopened, unless the machines' addresses conflict with it.
         let (again, new) = LabDir::open_or_make(&top, &of).unwrap();
-        assert!(!new && again.network().namespace == place.network().namespace);
-        let said =
+        assert!(!new && again.network().namespace == lab_dir.network().namespace);
+        let error_for =
             |text: &str| LabDir::open_or_make(&top, &machines(text)).unwrap_err().to_string();
-        assert!(said("m1: {ip: 10.1.3.1}").contains("--dir"));
-        assert!(said("m1: {ip: 10.1.2.2}").contains("this host's address"));
+        assert!(error_for("m1: {ip: 10.1.3.1}").contains("--dir"));
+        assert!(error_for("m1: {ip: 10.1.2.2}").contains("this host's address"));
         fs::write(top.join("mine"), "").unwrap();
-        place.images().unwrap();
-        place.remove_machine("a1").unwrap();
-        assert_eq!(place.machines().unwrap().len(), 1);
-        place.remove().unwrap();
+        lab_dir.images().unwrap();
+        lab_dir.remove_machine("a1").unwrap();
+        assert_eq!(lab_dir.machines().unwrap().len(), 1);
+        lab_dir.remove().unwrap();
         let left: Vec<_> = fs::read_dir(&top).unwrap().flatten().map(|e| e.file_name()).collect();
         assert_eq!(left, ["mine"]);
-        let refused = LabDir::open_or_make(&top, &of).unwrap_err().to_string();
-        assert!(refused.contains("not empty"), "{refused}");
+        let message = LabDir::open_or_make(&top, &of).unwrap_err().to_string();
+        assert!(message.contains("not empty"), "{message}");
         fs::remove_file(top.join("mine")).unwrap();
-        let (place, _) = LabDir::open_or_make(&top, &of).unwrap();
-        place.remove().unwrap();
+        let (lab_dir, _) = LabDir::open_or_make(&top, &of).unwrap();
+        lab_dir.remove().unwrap();
         assert!(!top.exists());
     }
 }

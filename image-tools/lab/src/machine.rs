@@ -88,9 +88,9 @@ fn arguments(machine: &Machine, files: &MachineFiles, plug: &str, accel: Accel) 
         ("-device", "virtio-rng-pci".into()),
         (PID_FILE, files.pid.display().to_string()),
     ];
-    let mut words = vec!["-nodefaults".to_string(), "-no-user-config".into(), "-daemonize".into()];
-    words.extend(pairs.into_iter().flat_map(|(name, value)| [name.to_string(), value]));
-    words
+    let mut args = vec!["-nodefaults".to_string(), "-no-user-config".into(), "-daemonize".into()];
+    args.extend(pairs.into_iter().flat_map(|(name, value)| [name.to_string(), value]));
+    args
 }
 
 /// The argument whose value identifies a machine's process.
@@ -132,9 +132,9 @@ pub fn find(files: &MachineFiles) -> Option<Process> {
 ///
 /// # Errors
 /// The lab's directory cannot be read.
-pub fn running(place: &LabDir) -> Result<Vec<Machine>, LabError> {
-    let made = place.machines()?.into_iter().filter_map(|(_, machine)| machine);
-    Ok(made.filter(|one| find(&place.files(&one.name)).is_some()).collect())
+pub fn running(lab_dir: &LabDir) -> Result<Vec<Machine>, LabError> {
+    let machines = lab_dir.machines()?.into_iter().filter_map(|(_, machine)| machine);
+    Ok(machines.filter(|vm| find(&lab_dir.files(&vm.name)).is_some()).collect())
 }
 
 impl Process {
@@ -145,9 +145,9 @@ impl Process {
     /// Returns whether the process is still running and was started with these files.
     pub fn is_of(&self, files: &MachineFiles) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
-        let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+        let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
         let pid_file = files.pid.as_os_str().as_encoded_bytes();
-        words.windows(2).any(|pair| pair[0] == PID_FILE.as_bytes() && pair[1] == pid_file)
+        args.windows(2).any(|pair| pair[0] == PID_FILE.as_bytes() && pair[1] == pid_file)
     }
 
     /// Returns the process's memory usage on the host as proportional set size (PSS), in bytes.
@@ -165,7 +165,7 @@ impl Process {
 /// # Errors
 /// A process belongs to another user or does not exit.
 pub fn stop(files: &MachineFiles) -> Result<(), LabError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // Loop because QEMU forks while it daemonizes.
     while let Some(process) = find(files) {
         let pid = process.pid();
@@ -175,7 +175,7 @@ pub fn stop(files: &MachineFiles) -> Result<(), LabError> {
                 return Err(LabError::refused(format!("failed to kill process {pid}: {error}")));
             }
         }
-        if begun.elapsed() > KILL_TIMEOUT {
+        if started_at.elapsed() > KILL_TIMEOUT {
             return Err(LabError::refused(format!("process {pid} did not exit after SIGKILL")));
         }
         sleep(POLL_INTERVAL);
@@ -197,9 +197,9 @@ mod tests {
     fn qemu_arguments_match_the_config() {
         let files = MachineFiles::within(Path::new("/labs/a,b/machines/p1"));
         let p1 = machine("p1: {ip: 10.0.17.9, memory: 512, cpus: 3, type: agent-public}");
-        let words = arguments(&p1, &files, "tap9", Accel::Tcg);
+        let args = arguments(&p1, &files, "tap9", Accel::Tcg);
         let after = |name: &str| -> Vec<&str> {
-            let pairs = words.windows(2).filter(|pair| pair[0] == name);
+            let pairs = args.windows(2).filter(|pair| pair[0] == name);
             pairs.map(|pair| pair[1].as_str()).collect()
         };
         assert_eq!((after("-m"), after("-smp")), (vec!["512"], vec!["3"]));
@@ -210,16 +210,16 @@ mod tests {
         assert!(
             after("-drive")[0].starts_with("file=/labs/a,,b/machines/p1/disk.qcow2,format=qcow2")
         );
-        assert!(after("-drive")[1].contains("settings.iso,format=raw") && words.len() > 30);
+        assert!(after("-drive")[1].contains("settings.iso,format=raw") && args.len() > 30);
         assert_eq!(after("-netdev"), ["tap,id=net,ifname=tap9,script=no,downscript=no"]);
-        assert!(after("-device").iter().any(|one| one.ends_with("mac=52:54:00:00:11:09")));
+        assert!(after("-device").iter().any(|arg| arg.ends_with("mac=52:54:00:00:11:09")));
         assert_eq!(after("-pidfile"), ["/labs/a,b/machines/p1/pid"]);
-        assert!(words.contains(&"-daemonize".to_string()));
+        assert!(args.contains(&"-daemonize".to_string()));
         let uuid = after("-uuid")[0];
         assert_eq!(uuid.split('-').map(str::len).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
         assert_ne!(uuid, super::uuid(&MachineFiles::within(Path::new("/labs/other"))));
-        let words = arguments(&p1, &files, "tap9", Accel::Kvm);
-        assert!(words.contains(&"kvm".to_string()) && words.contains(&"host".to_string()));
+        let args = arguments(&p1, &files, "tap9", Accel::Kvm);
+        assert!(args.contains(&"kvm".to_string()) && args.contains(&"host".to_string()));
     }
 
     #[test]

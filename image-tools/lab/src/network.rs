@@ -55,7 +55,7 @@ impl Network {
             ip(&["netns", "add", &self.namespace])?;
         }
         let inside = ["-n", &self.namespace];
-        let within = |words: &[&str]| ip(&[&inside[..], words].concat());
+        let within = |args: &[&str]| ip(&[&inside[..], args].concat());
         if within(&["link", "show", BRIDGE]).is_err() {
             // Disable the forwarding delay and snooping, so that multicast discovery works as soon
             // as a machine starts.
@@ -137,8 +137,8 @@ fn tap_name(ip_of_machine: Ipv4Addr) -> String {
     format!("tap{}", ip_of_machine.octets()[3])
 }
 
-fn ip(words: &[&str]) -> Result<Vec<u8>, LabError> {
-    Ok(run(command(IP).args(words))?)
+fn ip(args: &[&str]) -> Result<Vec<u8>, LabError> {
+    Ok(run(command(IP).args(args))?)
 }
 
 /// Returns another network to suggest.
@@ -148,8 +148,8 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
 }
 
 /// Returns the address for the host, which is the first address not assigned to a machine.
-pub fn host_address(network: Ipv4Addr, taken: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
-    let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !taken.contains(ip));
+pub fn host_address(network: Ipv4Addr, used_ips: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
+    let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !used_ips.contains(ip));
     free.next()
         .ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }
@@ -207,12 +207,12 @@ mod tests {
     #[test]
     fn this_host_takes_an_address_that_no_machine_has() {
         let network = Ipv4Addr::new(10, 0, 0, 0);
-        let mut taken = Vec::new();
+        let mut used_ips = Vec::new();
         for last in 1..=254 {
-            assert_eq!(host_address(network, &taken).unwrap(), address_in(network, last));
-            taken.push(address_in(network, last));
+            assert_eq!(host_address(network, &used_ips).unwrap(), address_in(network, last));
+            used_ips.push(address_in(network, last));
         }
-        assert!(host_address(network, &taken).is_err());
-        assert!(tap_name(taken[253]).len() <= 15);
+        assert!(host_address(network, &used_ips).is_err());
+        assert!(tap_name(used_ips[253]).len() <= 15);
     }
 }

@@ -10,12 +10,12 @@ pub const PUBLIC: &str = "slave_public";
 /// Assigns the public role to agent-public machines that have joined the cluster and lack it.
 /// Returns their names.
 pub fn assign_public_role(machines: &[Machine]) -> Vec<String> {
-    let asked = machines.iter().map(|machine| Api::of(machine.ip));
-    let Some((api, known)) = asked.into_iter().find_map(|api| Some((api, api.agents()?))) else {
+    let clients = machines.iter().map(|machine| Api::of(machine.ip));
+    let Some((api, agents)) = clients.into_iter().find_map(|api| Some((api, api.agents()?))) else {
         return Vec::new();
     };
     let lacks = |machine: &&Machine| {
-        let agent = known.iter().find(|agent| agent.name == machine.name);
+        let agent = agents.iter().find(|agent| agent.name == machine.name);
         agent.is_some_and(|agent| !agent.roles.iter().any(|role| role == PUBLIC))
     };
     let public = machines.iter().filter(|machine| machine.kind == Kind::AgentPublic).filter(lacks);

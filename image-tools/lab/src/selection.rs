@@ -6,11 +6,11 @@ use std::path::Path;
 
 /// Prints which machines are already running, and whether their definitions have changed.
 pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
-    for told in chosen {
-        let Some(made) = running.iter().find(|made| made.name == told.name) else { continue };
-        let name = &made.name;
-        println!("{name}: already running ({})", made.ip);
-        if made != told {
+    for configured in chosen {
+        let Some(actual) = running.iter().find(|actual| actual.name == configured.name) else { continue };
+        let name = &actual.name;
+        println!("{name}: already running ({})", actual.ip);
+        if actual != configured {
             println!(
                 "{name}: its definition in {} has changed. Run `lab destroy {name}` and \
                  `lab up {name}` to recreate it",
@@ -22,8 +22,8 @@ pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
 
 /// Replaces each running machine's definition with the one it was created from.
 pub fn with_running_settings(machines: Vec<Machine>, running: &[Machine]) -> Vec<Machine> {
-    let made = |one: &Machine| running.iter().find(|made| made.name == one.name).cloned();
-    machines.into_iter().map(|one| made(&one).unwrap_or(one)).collect()
+    let current = |machine: &Machine| running.iter().find(|current| current.name == machine.name).cloned();
+    machines.into_iter().map(|machine| current(&machine).unwrap_or(machine)).collect()
 }
 
 /// Rejects machines whose address belongs to a running machine from an earlier version of the file.
@@ -31,11 +31,11 @@ pub fn with_running_settings(machines: Vec<Machine>, running: &[Machine]) -> Vec
 /// # Errors
 /// An address is in use.
 pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabError> {
-    for one in rest {
-        if let Some(other) = running.iter().find(|other| other.ip == one.ip) {
+    for machine in rest {
+        if let Some(other) = running.iter().find(|other| other.ip == machine.ip) {
             return Err(LabError::refused(format!(
                 "{} has address {}, which is in use by {}. Run `lab destroy {}` to free it",
-                one.name, one.ip, other.name, other.name
+                machine.name, machine.ip, other.name, other.name
             )));
         }
     }
@@ -47,18 +47,18 @@ pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabE
 /// # Errors
 /// A name is unknown, or the file defines no machines.
 pub fn choose(all: &[Machine], names: &[String], config: &Path) -> Result<Vec<Machine>, LabError> {
-    let place = config.display().to_string();
+    let location = config.display().to_string();
     if all.is_empty() {
-        return Err(LabError::Config { place, text: "no machines are defined".into() });
+        return Err(LabError::Config { place: location, text: "no machines are defined".into() });
     }
     let unknown = names.iter().find(|name| all.iter().all(|machine| machine.name != **name));
     if let Some(name) = unknown {
-        let known: Vec<_> = all.iter().map(|machine| machine.name.as_str()).collect();
-        let text = format!("unknown machine {name}. Defined machines: {}", known.join(", "));
-        return Err(LabError::Config { place, text });
+        let defined: Vec<_> = all.iter().map(|machine| machine.name.as_str()).collect();
+        let text = format!("unknown machine {name}. Defined machines: {}", defined.join(", "));
+        return Err(LabError::Config { place: location, text });
     }
-    let wanted = |machine: &&Machine| names.is_empty() || names.contains(&machine.name);
-    Ok(all.iter().filter(wanted).cloned().collect())
+    let is_selected = |machine: &&Machine| names.is_empty() || names.contains(&machine.name);
+    Ok(all.iter().filter(is_selected).cloned().collect())
 }
 
 #[cfg(test)]
@@ -72,12 +72,12 @@ mod tests {
         let choose = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(ToString::to_string).collect();
             let chosen = super::choose(&all, &names, Path::new("f.yaml"));
-            chosen.map(|machines| machines.into_iter().map(|one| one.name).collect::<Vec<_>>())
+            chosen.map(|machines| machines.into_iter().map(|machine| machine.name).collect::<Vec<_>>())
         };
         assert_eq!(choose(&[]).unwrap(), ["m1", "a1", "p1"]);
         assert_eq!(choose(&["p1", "m1", "p1"]).unwrap(), ["m1", "p1"]);
-        let said = choose(&["m1", "m2"]).unwrap_err().to_string();
-        assert_eq!(said, "f.yaml: unknown machine m2. Defined machines: m1, a1, p1");
+        let message = choose(&["m1", "m2"]).unwrap_err().to_string();
+        assert_eq!(message, "f.yaml: unknown machine m2. Defined machines: m1, a1, p1");
         assert!(super::choose(&[], &[], Path::new("f")).is_err());
     }
 
@@ -85,12 +85,12 @@ mod tests {
     fn running_machines_keep_their_addresses() {
         let machines = |text: &str| config::parse(text, "f").unwrap();
         let running = machines("m1: {ip: 10.0.0.90}");
-        let told = machines("m1: {ip: 10.0.0.91}\na1: {ip: 10.0.0.92}");
-        let made = with_running_settings(told, &running);
-        let seen: Vec<_> = made.iter().map(|one| one.ip.octets()[3]).collect();
-        assert_eq!(seen, [90, 92]);
-        assert!(check_addresses(&made[1..], &running).is_ok());
-        let said = check_addresses(&machines("a1: {ip: 10.0.0.90}"), &running).unwrap_err();
-        assert!(said.to_string().contains("`lab destroy m1` to free it"), "{said}");
+        let configured = machines("m1: {ip: 10.0.0.91}\na1: {ip: 10.0.0.92}");
+        let merged = with_running_settings(configured, &running);
+        let last_octets: Vec<_> = merged.iter().map(|machine| machine.ip.octets()[3]).collect();
+        assert_eq!(last_octets, [90, 92]);
+        assert!(check_addresses(&merged[1..], &running).is_ok());
+        let error = check_addresses(&machines("a1: {ip: 10.0.0.90}"), &running).unwrap_err();
+        assert!(error.to_string().contains("`lab destroy m1` to free it"), "{error}");
     }
 }

@@ -58,17 +58,17 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
 pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError> {
     let text = toml(machine, keys);
     let mut files = vec![(CONFIG_FILE, text.as_bytes())];
-    if let Some(founding) = keys.founding.as_deref().filter(|_| machine.kind.is_voter()) {
-        files.push((FOUNDING_FILE, founding));
+    if let Some(bootstrap) = keys.founding.as_deref().filter(|_| machine.kind.is_voter()) {
+        files.push((FOUNDING_FILE, bootstrap));
     }
     let written = || {
         // Write a new file and rename it, because a running machine may have the old file in its
         // drive.
-        let beside = path.with_extension("new");
-        let _ = fs::remove_file(&beside);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
+        let temp_path = path.with_extension("new");
+        let _ = fs::remove_file(&temp_path);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
         file.write_all(&archive(&files)?)?;
-        fs::rename(&beside, path)
+        fs::rename(&temp_path, path)
     };
     Ok(written().with_context(failed_to("write", path))?)
 }

@@ -63,12 +63,12 @@ fn arguments(keys: &Path, machine: &Machine, more: &[&str]) -> Vec<String> {
 ///
 /// # Errors
 /// The machine is not running, or ssh is not installed.
-pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabError> {
+pub fn log_in(directory: &Path, name: &str, args: &[String]) -> Result<(), LabError> {
     check(&[SSH])?;
-    let place = LabDir::open(directory)?;
-    let running = place.as_ref().map_or(Ok(Vec::new()), machine::running)?;
+    let lab_dir = LabDir::open(directory)?;
+    let running = lab_dir.as_ref().map_or(Ok(Vec::new()), machine::running)?;
     let machine = running.iter().find(|machine| machine.name == name);
-    let (Some(place), Some(machine)) = (place, machine) else {
+    let (Some(lab_dir), Some(machine)) = (lab_dir, machine) else {
         let names: Vec<_> = running.iter().map(|machine| machine.name.as_str()).collect();
         let others = if names.is_empty() { "none".into() } else { names.join(", ") };
         let text = format!(
@@ -78,7 +78,7 @@ pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabE
         return Err(LabError::refused(text));
     };
     let mut command = tool(SSH);
-    command.args(arguments(&place.keys(), machine, &[])).args(words).stdin(Stdio::inherit());
+    command.args(arguments(&lab_dir.keys(), machine, &[])).args(args).stdin(Stdio::inherit());
     Err(LabError::refused(format!("failed to start {SSH}: {}", command.exec())))
 }
 
@@ -88,22 +88,22 @@ pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabE
 /// # Errors
 /// No master responded in time, or the run was interrupted.
 pub fn token(
-    place: &LabDir,
-    patience: Duration,
+    lab_dir: &LabDir,
+    timeout: Duration,
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> Result<Option<String>, LabError> {
-    let begun = Instant::now();
-    let voters = machine::running(place)?.into_iter().filter(|machine| machine.kind.is_voter());
+    let started_at = Instant::now();
+    let voters = machine::running(lab_dir)?.into_iter().filter(|machine| machine.kind.is_voter());
     let voters: Vec<_> = voters.collect();
-    for (asked, voter) in voters.iter().cycle().enumerate() {
+    for (attempt, voter) in voters.iter().cycle().enumerate() {
         interrupt.check()?;
         progress.set_message(format!("requesting the join token from {}", voter.name));
-        let arguments = arguments(&place.keys(), voter, &BATCH_OPTIONS);
+        let arguments = arguments(&lab_dir.keys(), voter, &BATCH_OPTIONS);
         match run(tool(SSH).args(arguments).args(["bramble", "token"])) {
-            Ok(said) => return Ok(Some(String::from_utf8_lossy(&said).trim().to_string())),
+            Ok(output) => return Ok(Some(String::from_utf8_lossy(&output).trim().to_string())),
             // Every master has been tried.
-            Err(why) if asked + 1 >= voters.len() && begun.elapsed() >= patience => {
+            Err(why) if attempt + 1 >= voters.len() && started_at.elapsed() >= timeout => {
                 let text = format!("failed to get the join token from any master: {why}");
                 return Err(LabError::Unresponsive(text));
             }

@@ -62,35 +62,35 @@ pub fn collect(
     described: &[Machine],
     names: &[String],
 ) -> Result<Vec<Row>, LabError> {
-    let place = LabDir::open(directory)?;
-    let made: BTreeMap<_, _> = match &place {
-        Some(place) => place.machines()?.into_iter().collect(),
+    let lab_dir = LabDir::open(directory)?;
+    let existing: BTreeMap<_, _> = match &lab_dir {
+        Some(lab_dir) => lab_dir.machines()?.into_iter().collect(),
         None => BTreeMap::new(),
     };
     let mut all: Vec<(String, Option<Machine>)> = Vec::new();
     for machine in described {
         // Prefer the definition it was created from, since the file may have changed.
-        let kept = made.get(&machine.name).cloned().flatten();
-        all.push((machine.name.clone(), Some(kept.unwrap_or_else(|| machine.clone()))));
+        let saved = existing.get(&machine.name).cloned().flatten();
+        all.push((machine.name.clone(), Some(saved.unwrap_or_else(|| machine.clone()))));
     }
-    let others = made.iter().filter(|(name, _)| described.iter().all(|one| one.name != **name));
+    let others = existing.iter().filter(|(name, _)| described.iter().all(|defined| defined.name != **name));
     all.extend(others.map(|(name, machine)| (name.clone(), machine.clone())));
-    if let Some(name) = names.iter().find(|name| all.iter().all(|(known, _)| known != *name)) {
+    if let Some(name) = names.iter().find(|name| all.iter().all(|(candidate, _)| candidate != *name)) {
         return Err(LabError::refused(format!("unknown machine {name}")));
     }
     all.retain(|(name, _)| names.is_empty() || names.contains(name));
-    let place = place.as_ref();
+    let lab_dir = lab_dir.as_ref();
     // Query in parallel, because an unresponsive machine blocks until the timeout.
     Ok(thread::scope(|scope| {
         let rows =
-            all.into_iter().map(|(name, machine)| scope.spawn(move || row(place, name, machine)));
+            all.into_iter().map(|(name, machine)| scope.spawn(move || row(lab_dir, name, machine)));
         let rows: Vec<_> = rows.collect();
         rows.into_iter().map(|row| row.join().expect("status threads do not panic")).collect()
     }))
 }
 
-fn row(place: Option<&LabDir>, name: String, machine: Option<Machine>) -> Row {
-    let files = place.map(|place| place.files(&name)).filter(|files| files.exist());
+fn row(lab_dir: Option<&LabDir>, name: String, machine: Option<Machine>) -> Row {
+    let files = lab_dir.map(|lab_dir| lab_dir.files(&name)).filter(|files| files.exist());
     let process = files.as_ref().and_then(machine::find);
     let state = match (&files, &process) {
         (_, Some(_)) => State::Running,
@@ -100,13 +100,13 @@ fn row(place: Option<&LabDir>, name: String, machine: Option<Machine>) -> Row {
     };
     let ip = machine.as_ref().map(|machine| machine.ip);
     let api = ip.filter(|_| process.is_some()).map(Api::of);
-    let answers = api.is_some_and(Api::responds);
-    let cluster = api.filter(|_| answers).and_then(Api::cluster);
+    let responsive = api.is_some_and(Api::responds);
+    let cluster = api.filter(|_| responsive).and_then(Api::cluster);
     Row {
         ip,
         kind: machine.map(|machine| machine.kind),
         state,
-        answers,
+        answers: responsive,
         leader: cluster.and_then(|cluster| cluster.leader),
         pid: process.as_ref().map(machine::Process::pid),
         memory_bytes: process.as_ref().map_or(0, machine::Process::memory),
@@ -162,9 +162,9 @@ mod tests {
             config::parse("m1: {type: master}\na1: {type: agent-private}\na2: {}", "f").unwrap();
         let rows = collect(&top, &all, &[]).unwrap();
         assert!(rows.iter().all(|row| row.state == State::NotCreated) && rows.len() == 3);
-        let (place, _) = LabDir::open_or_make(&top, &all).unwrap();
-        fs::write(place.save_machine(&all[0]).unwrap().disk, "").unwrap();
-        place.save_machine(&all[1]).unwrap();
+        let (lab_dir, _) = LabDir::open_or_make(&top, &all).unwrap();
+        fs::write(lab_dir.save_machine(&all[0]).unwrap().disk, "").unwrap();
+        lab_dir.save_machine(&all[1]).unwrap();
         // A machine that is no longer in the file is still shown.
         let rows = collect(&top, &all[1..], &[]).unwrap();
         let states: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.state)).collect();

@@ -50,9 +50,9 @@ struct RunChanges {
 
 impl RunChanges {
     /// Returns whether this run created the lab and all of its machines.
-    fn is_all_of(&self, place: &LabDir) -> Result<bool, LabError> {
+    fn is_all_of(&self, lab_dir: &LabDir) -> Result<bool, LabError> {
         let ours = |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
-        Ok(self.lab && place.machines()?.iter().all(|(name, _)| ours(name)))
+        Ok(self.lab && lab_dir.machines()?.iter().all(|(name, _)| ours(name)))
     }
 }
 
@@ -61,38 +61,38 @@ impl RunChanges {
 /// # Errors
 /// The config file or arguments are invalid, the host lacks a prerequisite, the run was
 /// interrupted, or a node did not respond in time.
-pub fn up(order: &UpOptions) -> Result<(), LabError> {
+pub fn up(options: &UpOptions) -> Result<(), LabError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(LabError::refused(
             "the lab needs root to create its network. Run it with sudo",
         ));
     }
-    let all = config::read(&order.config)?;
-    let chosen = choose(&all, &order.names, &order.config)?;
+    let all = config::read(&options.config)?;
+    let chosen = choose(&all, &options.names, &options.config)?;
     check(&[QEMU, QEMU_IMG, IP, SSH, KEYGEN])?;
     let interrupt = Interrupt::listen()?;
-    let (place, lab) = LabDir::open_or_make(&order.directory, &all)?;
-    let alone = place.try_lock()?;
-    let running = machine::running(&place)?;
-    print_running(&chosen, &running, &order.config);
+    let (lab_dir, lab) = LabDir::open_or_make(&options.directory, &all)?;
+    let lock = lab_dir.try_lock()?;
+    let running = machine::running(&lab_dir)?;
+    print_running(&chosen, &running, &options.config);
     let [all, chosen] = [all, chosen].map(|machines| with_running_settings(machines, &running));
-    let rest: Vec<_> = chosen.iter().filter(|one| !running.contains(one)).cloned().collect();
+    let rest: Vec<_> = chosen.iter().filter(|machine| !running.contains(machine)).cloned().collect();
     check_addresses(&rest, &running)?;
-    let mut begun = RunChanges { lab, ..RunChanges::default() };
-    let started = start(order, &place, &rest, &mut begun, &interrupt);
+    let mut changes = RunChanges { lab, ..RunChanges::default() };
+    let started = start(options, &lab_dir, &rest, &mut changes, &interrupt);
     if let Err(error) = started {
-        return Err(roll_back(place, &alone, &begun, error));
+        return Err(roll_back(lab_dir, &lock, &changes, error));
     }
     // Release the lock, so that other processes can add machines during the wait.
-    drop(alone);
-    if order.timeout.is_zero() {
+    drop(lock);
+    if options.timeout.is_zero() {
         return Ok(());
     }
-    let waiting = Waiting { all: &all, started: &chosen, place: &place };
-    match wait(&waiting, order.timeout, &interrupt) {
+    let waiting = Waiting { all: &all, started: &chosen, place: &lab_dir };
+    match wait(&waiting, options.timeout, &interrupt) {
         Err(LabError::Interrupted) => {
-            let alone = place.wait_for_lock()?;
-            if !begun.is_all_of(&place)? {
+            let lock = lab_dir.wait_for_lock()?;
+            if !changes.is_all_of(&lab_dir)? {
                 println!(
                     "The started machines keep running because other nodes may depend on \
                      them. List them with `lab status` and remove them with `lab destroy \
@@ -100,17 +100,17 @@ pub fn up(order: &UpOptions) -> Result<(), LabError> {
                 );
                 return Err(LabError::Interrupted);
             }
-            Err(roll_back(place, &alone, &begun, LabError::Interrupted))
+            Err(roll_back(lab_dir, &lock, &changes, LabError::Interrupted))
         }
-        ended => ended,
+        result => result,
     }
 }
 
 fn start(
-    order: &UpOptions,
-    place: &LabDir,
+    options: &UpOptions,
+    lab_dir: &LabDir,
     rest: &[Machine],
-    begun: &mut RunChanges,
+    changes: &mut RunChanges,
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
     if rest.is_empty() {
@@ -118,70 +118,70 @@ fn start(
     }
     let progress = Progress::steps(rest.len() as u64 + 3);
     progress.step("keys");
-    let disk = |name: &str| place.files(name).disk.exists();
+    let disk = |name: &str| lab_dir.files(name).disk.exists();
     let votes =
-        |made: &Option<Machine>| made.as_ref().is_some_and(|machine| machine.kind.is_voter());
-    let founded = place.machines()?.iter().any(|(name, made)| votes(made) && disk(name));
-    let keys = Keys::load_or_create(&place.keys(), order.bramble.as_deref(), founded)?;
+        |saved: &Option<Machine>| saved.as_ref().is_some_and(|machine| machine.kind.is_voter());
+    let founded = lab_dir.machines()?.iter().any(|(name, saved)| votes(saved) && disk(name));
+    let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref(), founded)?;
     interrupt.check()?;
     progress.step("image");
     let (old, new): (Vec<_>, Vec<_>) = rest.iter().partition(|machine| disk(&machine.name));
     let base = match new.is_empty() {
         true => None,
-        false => Some(disks::base(place, order.image.as_deref())?),
+        false => Some(disks::base(lab_dir, options.image.as_deref())?),
     };
     interrupt.check()?;
     progress.step("accelerator and network");
-    let accel = Accel::select(order.accel, place, interrupt)?;
-    let network = place.network();
+    let accel = Accel::select(options.accel, lab_dir, interrupt)?;
+    let network = lab_dir.network();
     network.make()?;
-    let start = |begun: &mut RunChanges, machine: &Machine, keys: &Keys| {
+    let start = |changes: &mut RunChanges, machine: &Machine, keys: &Keys| {
         interrupt.check()?;
         progress.step("machines");
-        begun.machines.push((machine.clone(), !disk(&machine.name)));
-        start_one(place, machine, keys, base.as_deref(), (&network, accel))?;
+        changes.machines.push((machine.clone(), !disk(&machine.name)));
+        start_one(lab_dir, machine, keys, base.as_deref(), (&network, accel))?;
         progress.println(&format!("{}: started ({}, {})", machine.name, machine.ip, accel.name()));
         Ok::<_, LabError>(())
     };
-    old.into_iter().try_for_each(|machine| start(begun, machine, &keys))?;
+    old.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
     let keys = match founded && !new.is_empty() {
         // New machines need the current token, which only a master knows. Restarted machines keep
         // running even if this fails.
         true => {
-            begun.machines.clear();
-            keys.join(&place.keys(), newest_token(order, place, interrupt, &progress)?)?
+            changes.machines.clear();
+            keys.join(&lab_dir.keys(), newest_token(options, lab_dir, interrupt, &progress)?)?
         }
         false => keys,
     };
-    new.into_iter().try_for_each(|machine| start(begun, machine, &keys))?;
+    new.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
     interrupt.check()
 }
 
 /// Returns the cluster's join token, if a master is running and responds.
 fn newest_token(
-    order: &UpOptions,
-    place: &LabDir,
+    options: &UpOptions,
+    lab_dir: &LabDir,
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> Result<Option<String>, LabError> {
-    match ssh::token(place, order.timeout, interrupt, progress) {
+    match ssh::token(lab_dir, options.timeout, interrupt, progress) {
         // With `--wait 0`, machines may be started while the first master is still booting.
-        Err(LabError::Unresponsive(why)) if order.timeout.is_zero() => {
+        Err(LabError::Unresponsive(why)) if options.timeout.is_zero() => {
             progress.println(&format!("{why}; new machines use the last known token"));
             Ok(None)
         }
-        said => said,
+        result => result,
     }
 }
 
 fn start_one(
-    place: &LabDir,
+    lab_dir: &LabDir,
     machine: &Machine,
     keys: &Keys,
     base: Option<&Path>,
     (network, accel): (&Network, Accel),
 ) -> Result<(), LabError> {
-    let files = place.save_machine(machine)?;
+    let files = lab_dir.save_machine(machine)?;
     settings::write(machine, keys, &files.settings)?;
     if let (Some(base), false) = (base, files.disk.exists()) {
         disks::make(base, &files)?;
@@ -191,15 +191,15 @@ fn start_one(
 }
 
 /// Rolls back this run's changes and returns the error that caused the rollback.
-fn roll_back(place: LabDir, _alone: &LabLock, begun: &RunChanges, why: LabError) -> LabError {
+fn roll_back(lab_dir: LabDir, _alone: &LabLock, changes: &RunChanges, why: LabError) -> LabError {
     let undo = || {
-        if begun.is_all_of(&place)? {
-            return destroy::remove_lab(place);
+        if changes.is_all_of(&lab_dir)? {
+            return destroy::remove_lab(lab_dir);
         }
-        for (machine, made) in &begun.machines {
-            match made {
-                true => destroy::remove_machine(&place, &machine.name)?,
-                false => destroy::halt(&place, &machine.name)?,
+        for (machine, created) in &changes.machines {
+            match created {
+                true => destroy::remove_machine(&lab_dir, &machine.name)?,
+                false => destroy::halt(&lab_dir, &machine.name)?,
             }
         }
         Ok(())

@@ -31,14 +31,14 @@ pub struct Waiting<'w> {
 /// that the user can investigate.
 pub fn wait(
     waiting: &Waiting<'_>,
-    patience: Duration,
+    timeout: Duration,
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
-    let begun = Instant::now();
-    let runs = |one: &Machine| machine::find(&waiting.place.files(&one.name)).is_some();
-    if !waiting.all.iter().any(|one| one.kind.is_voter() && runs(one)) {
+    let started_at = Instant::now();
+    let runs = |machine: &Machine| machine::find(&waiting.place.files(&machine.name)).is_some();
+    if !waiting.all.iter().any(|machine| machine.kind.is_voter() && runs(machine)) {
         let voters =
-            waiting.all.iter().filter(|one| one.kind.is_voter()).map(|one| one.name.as_str());
+            waiting.all.iter().filter(|machine| machine.kind.is_voter()).map(|machine| machine.name.as_str());
         let voters: Vec<_> = voters.collect();
         println!("The agents are waiting for a master. Start one of: {}", voters.join(", "));
         return Ok(());
@@ -47,26 +47,26 @@ pub fn wait(
     let mut left: Vec<_> = waiting.started.iter().collect();
     while !left.is_empty() {
         interrupt.check()?;
-        let names: Vec<_> = left.iter().map(|one| one.name.as_str()).collect();
+        let names: Vec<_> = left.iter().map(|machine| machine.name.as_str()).collect();
         progress.set_message(format!("waiting for {}", names.join(", ")));
-        for one in std::mem::take(&mut left) {
-            if has_joined(one) {
-                let seconds = begun.elapsed().as_secs_f32();
+        for machine in std::mem::take(&mut left) {
+            if has_joined(machine) {
+                let seconds = started_at.elapsed().as_secs_f32();
                 progress.advance(1);
-                progress.println(&format!("{}: ready at {} ({seconds:.1} s)", one.name, one.ip));
-            } else if !runs(one) {
-                let files = waiting.place.files(&one.name);
+                progress.println(&format!("{}: ready at {} ({seconds:.1} s)", machine.name, machine.ip));
+            } else if !runs(machine) {
+                let files = waiting.place.files(&machine.name);
                 return Err(unresponsive_error(
-                    &format!("{} exited unexpectedly", one.name),
+                    &format!("{} exited unexpectedly", machine.name),
                     &files,
                 ));
             } else {
-                left.push(one);
+                left.push(machine);
             }
         }
-        if let Some(one) = left.first().filter(|_| begun.elapsed() > patience) {
-            let files = waiting.place.files(&one.name);
-            let what = format!("{} did not respond within {} s", one.name, patience.as_secs());
+        if let Some(machine) = left.first().filter(|_| started_at.elapsed() > timeout) {
+            let files = waiting.place.files(&machine.name);
+            let what = format!("{} did not respond within {} s", machine.name, timeout.as_secs());
             return Err(unresponsive_error(&what, &files));
         }
         if !left.is_empty() {
@@ -82,12 +82,12 @@ pub fn wait(
 
 /// Returns whether the machine's cluster has a leader and, if the machine runs apps, its agent is
 /// connected.
-fn has_joined(one: &Machine) -> bool {
-    let Some(cluster) = Api::of(one.ip).cluster().filter(|cluster| cluster.leader.is_some()) else {
+fn has_joined(machine: &Machine) -> bool {
+    let Some(cluster) = Api::of(machine.ip).cluster().filter(|cluster| cluster.leader.is_some()) else {
         return false;
     };
-    let connected = cluster.agents.iter().any(|agent| agent.name == one.name && agent.connected);
-    connected || !one.kind.runs_apps()
+    let connected = cluster.agents.iter().any(|agent| agent.name == machine.name && agent.connected);
+    connected || !machine.kind.runs_apps()
 }
 
 fn unresponsive_error(what: &str, files: &MachineFiles) -> LabError {

@@ -136,13 +136,13 @@ fn find_in_both_formats(
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
     let mut found = Vec::new();
     for mut image in docker_save::find(archive)? {
-        let (better, own): (Vec<ImageReference>, Vec<ImageReference>) = image
+        let (better, unique): (Vec<ImageReference>, Vec<ImageReference>) = image
             .names
             .iter()
             .cloned()
             .partition(|name| by_platform.iter().any(|other| other.names.contains(name)));
-        if better.is_empty() || !own.is_empty() {
-            image.names = own;
+        if better.is_empty() || !unique.is_empty() {
+            image.names = unique;
             found.push(image);
         }
     }

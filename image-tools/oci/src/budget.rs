@@ -34,8 +34,8 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub(crate) fn new(limit: u64, place: &Path) -> Budget {
-        Budget { remaining: AtomicU64::new(limit), limit, dir: place.to_owned() }
+    pub(crate) fn new(limit: u64, dir: &Path) -> Budget {
+        Budget { remaining: AtomicU64::new(limit), limit, dir: dir.to_owned() }
     }
 
     /// Creates a budget from the free space on the disk of `dir`, minus the reserve.

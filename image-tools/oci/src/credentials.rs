@@ -191,16 +191,16 @@ mod tests {
         std::fs::write(&path, of("node").replace("a.local", "b.local")).unwrap();
         let login =
             |text: &str| Login { name: "'pull'".into(), docker_config: text.as_bytes().to_vec() };
-        let own = login(&of("own"));
+        let pull_login = login(&of("own"));
         let find = |login: &Login, host: &str| find(Some(login), Some(&path), &[host]);
         let basic = |password: &str| RegistryAuth::Basic("u".into(), password.into());
-        assert!(find(&own, "a.local").unwrap() == basic("own"));
-        assert!(find(&own, "b.local").unwrap() == basic("node"));
-        assert!(!format!("{own:?}").contains("own\""));
+        assert!(find(&pull_login, "a.local").unwrap() == basic("own"));
+        assert!(find(&pull_login, "b.local").unwrap() == basic("node"));
+        assert!(!format!("{pull_login:?}").contains("own\""));
         for text in [r#"{"auths":"hush"}"#, "hush", r#"{"auths":{"a.local":{"auth":"hush"}}}"#] {
             let error = find(&login(text), "a.local").unwrap_err();
-            let told = format!("{error} {error:?}");
-            assert!(told.contains("'pull'") && !told.contains("hush"), "{told}");
+            let message = format!("{error} {error:?}");
+            assert!(message.contains("'pull'") && !message.contains("hush"), "{message}");
         }
     }
 }

@@ -55,29 +55,29 @@ fn open<R: Read + Send + 'static>(
 ) -> io::Result<Box<dyn Read + Send>> {
     let mut magic = Vec::new();
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
-    let whole = Cursor::new(magic.clone()).chain(reader);
-    let refused = |name: &str| {
+    let stream = Cursor::new(magic.clone()).chain(reader);
+    let unsupported = |name: &str| {
         let text = format!("{name} compression is not supported: use gzip, zstd or none");
         Err(io::Error::new(io::ErrorKind::Unsupported, text))
     };
-    let whole = BufReader::with_capacity(BUFFER_BYTES, whole);
+    let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
     if magic.starts_with(&[0x1f, 0x8b]) {
-        return Ok(Box::new(MultiGzDecoder::new(whole)));
+        return Ok(Box::new(MultiGzDecoder::new(stream)));
     }
     if magic.starts_with(&ZSTD_MAGIC) || is_skippable(&magic) {
-        return Ok(Box::new(ZstdReader::new(whole)));
+        return Ok(Box::new(ZstdReader::new(stream)));
     }
     if further == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
-        return Ok(Box::new(XzReader::new_mem_limit(whole, true, XZ_MEMORY_KIB_MAX)));
+        return Ok(Box::new(XzReader::new_mem_limit(stream, true, XZ_MEMORY_KIB_MAX)));
     }
     if further == ExtraFormats::Allowed && magic.starts_with(b"BZh") {
-        return Ok(Box::new(MultiBzDecoder::new(whole)));
+        return Ok(Box::new(MultiBzDecoder::new(stream)));
     }
     match magic.as_slice() {
-        m if m.starts_with(b"\xfd7zXZ\0") => refused("xz"),
-        m if m.starts_with(b"BZh") => refused("bzip2"),
-        m if m.starts_with(b"\x04\x22\x4d\x18") => refused("lz4"),
-        _ => Ok(Box::new(whole)),
+        m if m.starts_with(b"\xfd7zXZ\0") => unsupported("xz"),
+        m if m.starts_with(b"BZh") => unsupported("bzip2"),
+        m if m.starts_with(b"\x04\x22\x4d\x18") => unsupported("lz4"),
+        _ => Ok(Box::new(stream)),
     }
 }
 
@@ -157,9 +157,9 @@ mod tests {
         encoder.finish().unwrap()
     }
 
-    fn read_all(packed: Vec<u8>) -> io::Result<Vec<u8>> {
+    fn read_all(compressed: Vec<u8>) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
-        decompressed(Cursor::new(packed))?.read_to_end(&mut out)?;
+        decompressed(Cursor::new(compressed))?.read_to_end(&mut out)?;
         Ok(out)
     }
 
@@ -176,8 +176,8 @@ mod tests {
             zstd(&data),
             [skippable.clone(), zstd(halves.0), skippable, zstd(halves.1)].concat(),
         ];
-        for (number, packed) in cases.into_iter().enumerate() {
-            assert!(read_all(packed).unwrap() == data, "case {number}");
+        for (number, compressed) in cases.into_iter().enumerate() {
+            assert!(read_all(compressed).unwrap() == data, "case {number}");
         }
         assert_eq!(read_all(Vec::new()).unwrap(), b"");
     }
@@ -194,9 +194,9 @@ mod tests {
     #[test]
     fn truncation_is_an_error() {
         let data = vec![7u8; 100_000];
-        for packed in [gzip(&data), compress_to_vec(&data[..], CompressionLevel::Fastest)] {
-            for cut in [5, 9, packed.len() / 2, packed.len() - 1] {
-                assert!(read_all(packed[..cut].to_vec()).is_err(), "cut at {cut}");
+        for compressed in [gzip(&data), compress_to_vec(&data[..], CompressionLevel::Fastest)] {
+            for cut in [5, 9, compressed.len() / 2, compressed.len() - 1] {
+                assert!(read_all(compressed[..cut].to_vec()).is_err(), "cut at {cut}");
             }
         }
     }

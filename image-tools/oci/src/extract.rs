@@ -95,7 +95,7 @@ pub enum Source {
 /// part of it.
 pub fn extract(
     archive: &Path,
-    packing: ArchiveFormat,
+    format: ArchiveFormat,
     dir: &Path,
     stop: &Arc<AtomicBool>,
 ) -> Result<(), ExtractError> {
@@ -103,7 +103,7 @@ pub fn extract(
     let budget = budget(dir)?;
     let unpacker = Unpacker::new(dir, &budget, Purpose::Files)?;
     let file = Stoppable { inner: file, stop: Arc::clone(stop) };
-    match packing {
+    match format {
         ArchiveFormat::Tar => untar(file, unpacker),
         ArchiveFormat::Zip => unzip(file, unpacker),
     }
@@ -121,9 +121,9 @@ pub fn place(
     name: &str,
     mode: u32,
 ) -> Result<(), ExtractError> {
-    let refused = || ExtractError::Destination(name.into());
-    let names = clean(name.as_bytes()).filter(|_| !name.starts_with('/')).ok_or_else(refused)?;
-    let (last, above) = names.split_last().ok_or_else(refused)?;
+    let invalid_destination = || ExtractError::Destination(name.into());
+    let names = clean(name.as_bytes()).filter(|_| !name.starts_with('/')).ok_or_else(invalid_destination)?;
+    let (last, above) = names.split_last().ok_or_else(invalid_destination)?;
     let failed = |source| ExtractError::Place { name: name.into(), source };
     let mut root = RootDir::open(dir).map_err(failed)?;
     let parent = root.make_directory(above).map_err(failed)?;
@@ -139,9 +139,9 @@ pub fn place(
     let size = from.metadata().map_err(failed)?.len();
     budget(dir)?.take(size)?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let made = rustix::fs::openat(&*parent, last, flags, Mode::RUSR | Mode::WUSR)
+    let fd = rustix::fs::openat(&*parent, last, flags, Mode::RUSR | Mode::WUSR)
         .map_err(|error| failed(error.into()))?;
-    let mut to = File::from(made);
+    let mut to = File::from(fd);
     io::copy(&mut from, &mut to).map_err(failed)?;
     rustix::fs::fchmod(&to, Mode::from_raw_mode(mode)).map_err(|error| failed(error.into()))
 }

@@ -59,8 +59,8 @@ pub(super) fn find(
     };
     let mut by_name: BTreeMap<Key, Vec<Candidate>> = BTreeMap::new();
     let mut walk = Walk { archive, file, by_name: &mut by_name, count: 0 };
-    for (place, entry) in entries.iter().enumerate() {
-        walk.descend(entry, &Err(place), None, &[], 0)?;
+    for (position, entry) in entries.iter().enumerate() {
+        walk.descend(entry, &Err(position), None, &[], 0)?;
     }
     let mut found = Vec::new();
     for (name, candidates) in by_name {
@@ -92,8 +92,8 @@ impl Walk<'_> {
         if entry.is_attestation() {
             return Ok(());
         }
-        let own = name_of(entry, self.file)?.map(Ok);
-        let name = own.as_ref().unwrap_or(name);
+        let entry_name = name_of(entry, self.file)?.map(Ok);
+        let name = entry_name.as_ref().unwrap_or(name);
         // Docker lists all platforms of an image, but saves only the ones it has locally.
         if !self.archive.has(&blob_path(&entry.digest)) && entry.platform.is_some() {
             return Ok(());
@@ -125,10 +125,10 @@ impl Walk<'_> {
 }
 
 fn name_of(entry: &Descriptor, file: Option<&str>) -> Result<Option<ImageReference>, ArchiveError> {
-    let whole = entry.annotations.get(CONTAINERD_NAME);
-    let Some(name) = whole.or_else(|| entry.annotations.get(REF_NAME)) else { return Ok(None) };
+    let full_name = entry.annotations.get(CONTAINERD_NAME);
+    let Some(name) = full_name.or_else(|| entry.annotations.get(REF_NAME)) else { return Ok(None) };
     let mut name = name.clone();
-    if let Some(file) = file.filter(|_| whole.is_none() && !name.contains(['/', ':'])) {
+    if let Some(file) = file.filter(|_| full_name.is_none() && !name.contains(['/', ':'])) {
         name = if name == file { name } else { format!("{file}:{name}") };
     }
     let parsed = name.parse().map_err(|source| ArchiveError::Name { name, source });
@@ -153,7 +153,7 @@ fn choose(
         // mislabelled.
         let rank = if only { Some(0) } else { rank };
         if let Some(rank) = rank
-            && best.is_none_or(|(least, _)| rank < least)
+            && best.is_none_or(|(best_rank, _)| rank < best_rank)
         {
             best = Some((rank, candidate));
         }

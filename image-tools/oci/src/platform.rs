@@ -56,7 +56,7 @@ impl Platform {
                 matches!(offered.variant.as_deref(), None | Some("v1")).then_some(0)
             }
             ("amd64", "386") => Some(10),
-            (here, there) => (here == there).then_some(0),
+            (host_arch, offered_arch) => (host_arch == offered_arch).then_some(0),
         }
     }
 }
@@ -82,8 +82,8 @@ fn arm_level(platform: &Platform) -> Option<u32> {
     }
 }
 
-fn arm_rank(here: u32, offered: &Platform) -> Option<u32> {
-    here.checked_sub(arm_level(offered)?)
+fn arm_rank(host_level: u32, offered: &Platform) -> Option<u32> {
+    host_level.checked_sub(arm_level(offered)?)
 }
 
 /// Detects the variant of a 32-bit ARM CPU from `/proc/cpuinfo`.
@@ -132,14 +132,14 @@ mod tests {
             ("linux/arm/v6", &["linux/arm/v5", "linux/arm/v6"], Some("linux/arm/v6")),
             ("linux/riscv64", &["linux/riscv64"], Some("linux/riscv64")),
         ];
-        for (here, offered, expected) in cases {
-            let here = platform(here);
+        for (host, offered, expected) in cases {
+            let host = platform(host);
             let best = offered
                 .iter()
                 .map(|text| platform(text))
-                .filter_map(|offer| here.rank(&offer).map(|rank| (rank, offer)))
+                .filter_map(|offer| host.rank(&offer).map(|rank| (rank, offer)))
                 .min_by_key(|(rank, _)| *rank);
-            assert_eq!(best.map(|(_, p)| p.to_string()).as_deref(), expected, "{here}");
+            assert_eq!(best.map(|(_, p)| p.to_string()).as_deref(), expected, "{host}");
         }
     }
 

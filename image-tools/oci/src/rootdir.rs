@@ -89,18 +89,18 @@ impl RootDir {
         for end in 1..=names.len() {
             let (name, above) = (&names[end - 1], &names[..end - 1]);
             let parent = self.directory(above)?;
-            let there = lstat(parent.as_fd(), name)?;
-            let hidden = there.as_ref().is_some_and(is_whiteout);
+            let existing = lstat(parent.as_fd(), name)?;
+            let hidden = existing.as_ref().is_some_and(is_whiteout);
             if hidden {
                 self.remove(parent.as_fd(), name)?;
-            } else if there.is_some() {
+            } else if existing.is_some() {
                 continue;
             }
             rustix::fs::mkdirat(&*parent, name, Mode::RWXU)?;
-            let made = open_directory(parent.as_fd(), name)?;
-            rustix::fs::fchmod(&made, Mode::from_raw_mode(0o755))?;
+            let created = open_directory(parent.as_fd(), name)?;
+            rustix::fs::fchmod(&created, Mode::from_raw_mode(0o755))?;
             if hidden {
-                set_opaque(made.as_fd())?;
+                set_opaque(created.as_fd())?;
             } else {
                 self.implied.insert(join(&names[..end]));
             }

@@ -38,10 +38,10 @@ pub enum TarError {
 impl TarError {
     /// Wraps an I/O error with the name of the entry that was being read.
     pub(crate) fn reading(name: &str, source: io::Error) -> TarError {
-        let place = format!("in entry {name:?}");
+        let location = format!("in entry {name:?}");
         match source.kind() {
-            io::ErrorKind::UnexpectedEof => TarError::Truncated { place },
-            _ => TarError::Read { place, source },
+            io::ErrorKind::UnexpectedEof => TarError::Truncated { place: location },
+            _ => TarError::Read { place: location, source },
         }
     }
 }
@@ -109,8 +109,8 @@ struct Overrides {
 impl<R: Read> TarStream<R> {
     pub(crate) fn new(reader: R) -> Self {
         let current = String::new();
-        let (ended, end_optional) = (false, false);
-        TarStream { reader, content: 0, padding: 0, offset: 0, current, ended, end_optional }
+        let (finished, end_optional) = (false, false);
+        TarStream { reader, content: 0, padding: 0, offset: 0, current, ended: finished, end_optional }
     }
 
     /// Creates a lenient reader for an archive whose completeness is verified by digest. Some
@@ -343,11 +343,11 @@ impl Overrides {
 /// Parses a PAX timestamp: decimal seconds, possibly negative, with any number of fractional
 /// digits.
 fn parse_time(text: &str) -> Option<(i64, u32)> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let seconds: i64 = whole.parse().ok()?;
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let seconds: i64 = integer.parse().ok()?;
     let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
     let nanos: u32 = digits.parse().ok()?;
-    if whole.starts_with('-') && nanos > 0 {
+    if integer.starts_with('-') && nanos > 0 {
         return Some((seconds.checked_sub(1)?, 1_000_000_000 - nanos));
     }
     Some((seconds, nanos))

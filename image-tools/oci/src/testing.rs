@@ -169,23 +169,23 @@ pub(crate) fn descriptor(members: &mut Members, media_type: &str, data: &[u8]) -
 pub(crate) fn image_blobs(
     members: &mut Members,
     image: &TestImage,
-    packing: fn(&[u8]) -> Vec<u8>,
+    compress: fn(&[u8]) -> Vec<u8>,
 ) -> Value {
     let layer_type = "application/vnd.oci.image.layer.v1.tar";
     let config_type = "application/vnd.oci.image.config.v1+json";
     let config = descriptor(members, config_type, &image.config);
     let layers: Vec<_> =
-        image.layers.iter().map(|layer| descriptor(members, layer_type, &packing(layer))).collect();
+        image.layers.iter().map(|layer| descriptor(members, layer_type, &compress(layer))).collect();
     let manifest = json!({"schemaVersion": 2, "mediaType": super::model::OCI_MANIFEST,
                           "config": config, "layers": layers});
     descriptor(members, super::model::OCI_MANIFEST, manifest.to_string().as_bytes())
 }
 
-pub(crate) fn layout(images: &[(&str, &TestImage)], packing: fn(&[u8]) -> Vec<u8>) -> Members {
+pub(crate) fn layout(images: &[(&str, &TestImage)], compress: fn(&[u8]) -> Vec<u8>) -> Members {
     let mut members = Members::new();
     let mut entries = Vec::new();
     for (name, image) in images {
-        let mut entry = image_blobs(&mut members, image, packing);
+        let mut entry = image_blobs(&mut members, image, compress);
         entry["annotations"] = json!({"org.opencontainers.image.ref.name": name});
         entries.push(entry);
     }

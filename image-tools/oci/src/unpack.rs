@@ -153,9 +153,9 @@ impl<'a> Unpacker<'a> {
     ) -> Result<Self, UnpackError> {
         let root = RootDir::open(dir)
             .map_err(|source| UnpackError::Open { path: dir.to_owned(), source })?;
-        let (seen, directory_times) = (Unpacked::default(), Vec::new());
+        let (summary, directory_times) = (Unpacked::default(), Vec::new());
         let buffer = vec![0; COPY_BUFFER_BYTES];
-        Ok(Unpacker { purpose, entries: 0, root, budget, summary: seen, directory_times, buffer })
+        Ok(Unpacker { purpose, entries: 0, root, budget, summary, directory_times, buffer })
     }
 
     /// Finishes unpacking and returns a summary of the layer.
@@ -236,9 +236,9 @@ impl<'a> Unpacker<'a> {
         names: Vec<OsString>,
     ) -> Result<(), UnpackError> {
         self.root.mark_explicit(&names);
-        let there = rootdir::lstat(parent, name).map_err(applying("stat", entry))?;
+        let existing = rootdir::lstat(parent, name).map_err(applying("stat", entry))?;
         let mut opaque = false;
-        if let Some(stat) = &there
+        if let Some(stat) = &existing
             && rootdir::file_type(stat) != FileType::Directory
         {
             // A directory that replaces a whiteout must be opaque, to keep the lower layers'

@@ -26,10 +26,10 @@ pub(super) enum ClientError {
 pub(super) struct Client(reqwest::Client);
 
 impl Client {
-    /// Creates a client that trusts the system CAs and the CA in the file `authority`.
-    pub fn new(authority: Option<&Path>) -> Result<Client, ClientError> {
+    /// Creates a client that trusts the system CAs and the CA in the file `ca_file`.
+    pub fn new(ca_file: Option<&Path>) -> Result<Client, ClientError> {
         let mut extra = Vec::new();
-        if let Some(path) = authority {
+        if let Some(path) = ca_file {
             let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
             extra = read.map_err(|source| ClientError::Authority {
                 path: path.into(),
@@ -51,9 +51,9 @@ impl HttpClient for Client {
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             let request = reqwest::Request::try_from(Request::from_parts(parts, body));
             let other = |error: reqwest::Error| Error::Other(describe(&error).into());
-            let answer = client.execute(request.map_err(other)?).await.map_err(other)?;
-            let answer: http::Response<reqwest::Body> = answer.into();
-            let (parts, body) = answer.into_parts();
+            let response = client.execute(request.map_err(other)?).await.map_err(other)?;
+            let response: http::Response<reqwest::Body> = response.into();
+            let (parts, body) = response.into_parts();
             let body = body.collect().await.map_err(other)?.to_bytes();
             Ok(BytesResponse::from(http::Response::from_parts(parts, Full::new(body))))
         })

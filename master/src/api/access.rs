@@ -45,19 +45,19 @@ impl Peer {
 }
 
 /// Returns whether an IPv6 client is outside every /64 network in which this host has an address
-/// (`own`). Private addresses never count as external.
-pub(crate) fn is_external(client: IpAddr, own: impl FnOnce() -> Vec<Ipv6Addr>) -> bool {
+/// (`local_addresses`). Private addresses never count as external.
+pub(crate) fn is_external(client: IpAddr, local_addresses: impl FnOnce() -> Vec<Ipv6Addr>) -> bool {
     const NETWORK: std::ops::RangeTo<usize> = ..4;
     let IpAddr::V6(client) = client else { return false };
     let private =
         client.is_loopback() || client.is_unicast_link_local() || client.is_unique_local();
-    !private && !own().iter().any(|own| own.segments()[NETWORK] == client.segments()[NETWORK])
+    !private && !local_addresses().iter().any(|local_addresses| local_addresses.segments()[NETWORK] == client.segments()[NETWORK])
 }
 
 /// Returns this host's IPv6 addresses.
 pub(crate) fn own_addresses() -> Vec<Ipv6Addr> {
     let interfaces = getifaddrs().into_iter().flatten();
-    interfaces.filter_map(|one| Some(one.address?.as_sockaddr_in6()?.ip())).collect()
+    interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in6()?.ip())).collect()
 }
 
 /// Checks whether `peer` may make this request. `login` is true if the request has credentials,
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn only_public_addresses_on_other_networks_are_external() {
-        let own = || ["fe80::1", "2001:db8:1:2::1"].map(|own| own.parse().unwrap()).to_vec();
-        for (client, far) in [
+        let local = || ["fe80::1", "2001:db8:1:2::1"].map(|local| local.parse().unwrap()).to_vec();
+        for (client, external) in [
             ("2001:db8:1:2::7", false),
             ("2001:db8:1:3::7", true),
             ("200::7", true),
@@ -200,16 +200,16 @@ mod tests {
             ("::1", false),
             ("192.0.2.7", false),
         ] {
-            assert_eq!(is_external(client.parse().unwrap(), own), far, "{client}");
+            assert_eq!(is_external(client.parse().unwrap(), local), external, "{client}");
         }
         assert!(own_addresses().contains(&Ipv6Addr::LOCALHOST));
-        let far = Peer::External("[2001:db8::7]:4000".parse().unwrap());
-        let ask = |open| check(far, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
-        assert!(matches!(ask(true), ApiError::ExternalNetwork { .. }));
-        assert!(matches!(ask(false), ApiError::AccessDenied { .. }));
+        let external = Peer::External("[2001:db8::7]:4000".parse().unwrap());
+        let check_access = |open| check(external, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
+        assert!(matches!(check_access(true), ApiError::ExternalNetwork { .. }));
+        assert!(matches!(check_access(false), ApiError::AccessDenied { .. }));
         // Users can log in from another host, but not from the internet.
         let login = |peer| check(peer, &Method::GET, &HeaderMap::new(), false, true);
-        assert!(matches!(login(far), Err(ApiError::ExternalNetwork { .. })));
+        assert!(matches!(login(external), Err(ApiError::ExternalNetwork { .. })));
         assert!(login(Peer::Tcp(FAR.parse().unwrap())).is_ok());
         let task = Peer::UntrustedLocal(NEAR.parse().unwrap(), LocalClient::Task);
         assert!(login(task).is_ok());

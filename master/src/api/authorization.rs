@@ -47,24 +47,24 @@ pub(super) fn check(
     match decide(right, target, &login.permissions) {
         Decision::Allowed | Decision::ByCommand => Ok(None),
         Decision::Filtered => {
-            let seen = call
+            let visible_state = call
                 .api()
                 .store
                 .read(|state| state.filtered_for_user(&login.name, &login.permissions));
-            Ok(Some(call.with_state(seen)))
+            Ok(Some(call.with_state(visible_state)))
         }
         Decision::NeedsToken if login::has_token_of(call, &login.name) => Ok(None),
         Decision::NeedsToken => Err(ApiError::SocketOnly),
-        Decision::Denied(grade, path) => Err(permission_denied(login, grade, &path)),
+        Decision::Denied(role, path) => Err(permission_denied(login, role, &path)),
         Decision::LocalOnly => Err(ApiError::NodeOnly),
         Decision::RootOnly => Err(ApiError::SocketOnly),
     }
 }
 
 fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
-    let need = |grade, path: String| match role_at(rights, &path) >= Some(grade) {
+    let need = |role, path: String| match role_at(rights, &path) >= Some(role) {
         true => Decision::Allowed,
-        false => Decision::Denied(grade, path),
+        false => Decision::Denied(role, path),
     };
     match right {
         Requirement::View if rights.is_empty() => {
@@ -104,12 +104,12 @@ fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Deci
 pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), ApiError> {
     let Some(login) = call.principal.user() else { return Ok(()) };
     if let Command::ChangeUser { name, change } = command {
-        let own = match change {
+        let self_service = match change {
             UserChange::PutToken { .. } | UserChange::RemoveToken { .. } => true,
             UserChange::Put { rights, .. } => rights.is_none(),
             UserChange::Remove => false,
         };
-        return match *name == login.name && own {
+        return match *name == login.name && self_service {
             true => Ok(()),
             false => require_role(login, Role::Admin, CLUSTER_SCOPE),
         };
@@ -153,22 +153,22 @@ fn app_of(task: &str) -> String {
     format!("/{}", app.as_deref().unwrap_or(task))
 }
 
-fn require_role(login: &Login, grade: Role, path: &str) -> Result<(), ApiError> {
-    match role_at(&login.permissions, path) >= Some(grade) {
+fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
+    match role_at(&login.permissions, path) >= Some(role) {
         true => Ok(()),
-        false => Err(permission_denied(login, grade, path)),
+        false => Err(permission_denied(login, role, path)),
     }
 }
 
-fn permission_denied(login: &Login, grade: Role, path: &str) -> ApiError {
-    let needed = match grade {
+fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
+    let needed = match role {
         Role::View => "view",
         Role::Operate => "operate",
         Role::Admin => "admin",
     };
     // Jobs belong to no group, so only a permission for the whole cluster covers them.
-    let place = if AppId::new(path).is_job() { CLUSTER_SCOPE } else { path };
-    ApiError::PermissionDenied { user: login.name.clone(), needed, place: place.to_string() }
+    let scope = if AppId::new(path).is_job() { CLUSTER_SCOPE } else { path };
+    ApiError::PermissionDenied { user: login.name.clone(), needed, place: scope.to_string() }
 }
 
 /// Returns whether the request path contains a full task id.
@@ -179,14 +179,14 @@ fn names_task(target: &RouteMatch) -> bool {
 /// Returns the path of the resource that a request targets.
 fn target_path(target: &RouteMatch) -> String {
     let text = target.params.text(0);
-    let named = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
-    if named(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
+    let path_contains = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
+    if path_contains(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
         return format!("/{text}");
     }
-    if named(&["{job}"]) {
+    if path_contains(&["{job}"]) {
         return JobName::new(text).path().0;
     }
-    if named(&["{task+}"]) {
+    if path_contains(&["{task+}"]) {
         return app_of(text);
     }
     CLUSTER_SCOPE.into()
@@ -201,8 +201,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     };
     let of_instances = |ids: &[InstanceId]| {
         let app = |id: &InstanceId| {
-            let known = state.instances.get(id).map(|instance| &instance.app_id);
-            let app = known.or_else(|| state.kept.get(id).map(|kept| &kept.app_id));
+            let instance_app = state.instances.get(id).map(|instance| &instance.app_id);
+            let app = instance_app.or_else(|| state.kept.get(id).map(|retained| &retained.app_id));
             app.map(|app| app.0.clone())
         };
         ids.iter().filter_map(app).collect()
@@ -216,8 +216,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let changed = groups.iter().filter_map(|change| match change {
                 // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
-                    let known = state.group(id).is_some_and(|g| g.dependencies == *dependencies);
-                    (!known).then(|| id.0.clone())
+                    let instance_app = state.group(id).is_some_and(|g| g.dependencies == *dependencies);
+                    (!instance_app).then(|| id.0.clone())
                 }
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
             });
@@ -238,9 +238,9 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         | Command::RollBack { id, .. } => of_deployment(id),
         Command::RemoveSecret { name } => vec![name.clone()],
         Command::PutJob { job, .. } => {
-            let known = state.jobs.get(&job.name).map(|known| secrets(&known.job.app));
-            let known = known.unwrap_or_default();
-            let fresh = secrets(&job.app).into_iter().filter(|secret| !known.contains(secret));
+            let instance_app = state.jobs.get(&job.name).map(|instance_app| secrets(&instance_app.job.app));
+            let instance_app = instance_app.unwrap_or_default();
+            let fresh = secrets(&job.app).into_iter().filter(|secret| !instance_app.contains(secret));
             [job.name.path().0].into_iter().chain(fresh).collect()
         }
         Command::RemoveJob { name }
@@ -255,7 +255,7 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
 fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
     let touched = changes.iter().filter(|_| force).map(AppChange::app_id);
     let deployments = touched.flat_map(|id| state.deployments_touching(id));
-    deployments.flat_map(|one| one.affected()).map(|id| id.0).collect()
+    deployments.flat_map(|deployment| deployment.affected()).map(|id| id.0).collect()
 }
 
 /// Returns the app's path and the secrets that the change newly references, for its tasks or as its
@@ -266,10 +266,10 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         AppChange::Reuse { id, version, .. } => state.definition(id, *version),
         AppChange::Restart(_) | AppChange::Remove(_) => None,
     };
-    let known = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
-    let known = known.unwrap_or_default();
-    let own = definition.into_iter().flat_map(secrets).filter(|secret| !known.contains(secret));
-    [change.app_id().0.clone()].into_iter().chain(own).collect()
+    let existing_secrets = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
+    let existing_secrets = existing_secrets.unwrap_or_default();
+    let new_secrets = definition.into_iter().flat_map(secrets).filter(|secret| !existing_secrets.contains(secret));
+    [change.app_id().0.clone()].into_iter().chain(new_secrets).collect()
 }
 
 fn secrets(app: &App) -> Vec<String> {
@@ -287,7 +287,7 @@ mod tests {
     const TABLE: &str = include_str!("authorization.txt");
 
     fn rights(all: &[(&str, Role)]) -> Permissions {
-        all.iter().map(|(group, grade)| (GroupId::new(*group), *grade)).collect()
+        all.iter().map(|(group, role)| (GroupId::new(*group), *role)).collect()
     }
 
     #[test]

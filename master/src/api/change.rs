@@ -119,8 +119,8 @@ pub(crate) async fn wipe(
     }
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let stopping = state.instances.values().filter(|i| removed(&i.app_id)).map(|i| &i.id);
-        let kept = state.kept.iter().filter(|(_, data)| removed(&data.app_id)).map(|(id, _)| id);
-        stopping.chain(kept).cloned().collect()
+        let retained = state.kept.iter().filter(|(_, data)| removed(&data.app_id)).map(|(id, _)| id);
+        stopping.chain(retained).cloned().collect()
     });
     for ids in ids.chunks(INSTANCES_PER_COMMAND_MAX) {
         commit(call, Command::Wipe { ids: ids.to_vec() }).await?;
@@ -173,9 +173,9 @@ pub(crate) fn result(status: StatusCode, started: &StartedDeployment) -> Reply {
 }
 
 /// Adds the deployment id header to a response.
-pub(crate) fn with_header(mut answer: Reply, started: &StartedDeployment) -> Reply {
+pub(crate) fn with_header(mut response: Reply, started: &StartedDeployment) -> Reply {
     if let Ok(value) = HeaderValue::from_str(started.id.as_str()) {
-        answer.headers_mut().insert(DEPLOYMENT_HEADER, value);
+        response.headers_mut().insert(DEPLOYMENT_HEADER, value);
     }
-    answer
+    response
 }

@@ -71,8 +71,8 @@ async fn handle_request(
     let headers = request.headers().clone();
     let passed_on = request.extensions().get::<Origin>().is_some_and(|o| o.aim.is_some());
     let outcome = admit(shared.clone(), request).await;
-    let mut answer = outcome.unwrap_or_else(|error| error.reply());
-    let status = answer.status();
+    let mut response = outcome.unwrap_or_else(|error| error.reply());
+    let status = response.status();
     if status.is_client_error() {
         shared.counts.refused.fetch_add(1, Ordering::Relaxed);
     } else if status.is_server_error() {
@@ -80,23 +80,23 @@ async fn handle_request(
     }
     tracing::debug!(%method, path, status = status.as_u16(), "request handled");
     let leader = shared.is_leader().then(|| format!("http://{}", shared.advertised_address()));
-    reply::add_common_headers(answer.headers_mut(), leader.as_deref());
+    reply::add_common_headers(response.headers_mut(), leader.as_deref());
     // CORS is decided by the node that the browser contacted.
     if !passed_on {
-        cors::allow(&shared.allow_origins, &headers, answer.headers_mut());
+        cors::allow(&shared.allow_origins, &headers, response.headers_mut());
     }
     // A HEAD response has no body, but reports the uncompressed length.
-    let finished = method == Method::HEAD || answer.extensions().get::<Forwarded>().is_some();
-    if finished { answer } else { compress::gzip(&headers, answer).await }
+    let finished = method == Method::HEAD || response.extensions().get::<Forwarded>().is_some();
+    if finished { response } else { compress::gzip(&headers, response).await }
 }
 
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
     let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
-    if let Some(answer) = web_ui::redirect_to_https(&shared, &origin, &request) {
-        return Ok(answer);
+    if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {
+        return Ok(response);
     }
-    let Origin { peer, user, aim, .. } = origin;
+    let Origin { peer, user, aim: forward_target, .. } = origin;
     let meant = web_ui::strip_api_prefix(request.uri());
     let by_page = meant.is_some();
     if let Some(meant) = meant {
@@ -105,8 +105,8 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let (method, headers) = (request.method(), request.headers());
     let target = endpoint::find(method, request.uri().path());
     let is_public =
-        target.as_ref().is_some_and(|one| one.resource.behavior == PathBehavior::Public);
-    let who = match aim {
+        target.as_ref().is_some_and(|matched| matched.resource.behavior == PathBehavior::Public);
+    let who = match forward_target {
         // Handlers of public paths do not depend on the client's identity.
         _ if is_public => {
             access::check(peer, method, headers, shared.open_api, true)?;
@@ -114,11 +114,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         }
         None => match login::authenticate(&shared, peer, method, headers).await {
             Err(error) if error.status() == StatusCode::UNAUTHORIZED && by_page => {
-                let mut answer = error.reply();
+                let mut response = error.reply();
                 // The browser would show its own login dialog and cache those credentials
                 // indefinitely.
-                answer.headers_mut().remove(header::WWW_AUTHENTICATE);
-                return Ok(answer);
+                response.headers_mut().remove(header::WWW_AUTHENTICATE);
+                return Ok(response);
             }
             Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
                 // Redirect browsers to the login form; other clients get the error.
@@ -134,11 +134,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
     })?;
     // Long-polling web UI requests must not use up the permits of ordinary requests.
-    let places = match web_ui::is_long_poll(request.uri()) {
+    let semaphore = match web_ui::is_long_poll(request.uri()) {
         true => &shared.views,
         false => &shared.requests,
     };
-    let _permit = places.try_acquire().map_err(|_| ApiError::TooManyRequests)?;
+    let _permit = semaphore.try_acquire().map_err(|_| ApiError::TooManyRequests)?;
     let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
     let hangup = request.extensions_mut().remove::<Hangup>().unwrap_or_default();
     let (parts, body) = request.into_parts();
@@ -147,7 +147,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         api_override: None,
         peer,
         principal: who,
-        forward_target: aim,
+        forward_target: forward_target,
         query: Query::of(&parts.uri),
         path: parts.uri.path().to_string(),
         uri: origin_form(parts.uri),
@@ -172,24 +172,24 @@ pub(crate) async fn serve_locally(
     call: &RequestContext,
     content: Content,
 ) -> Result<Reply, ApiError> {
-    let answer = match target.endpoint(&call.method) {
+    let response = match target.endpoint(&call.method) {
         Some(endpoint) => {
-            let asked;
+            let context;
             let call = match call.principal {
                 // Only a node without the cluster state serves an unverified request locally, so a
                 // master must verify the credentials.
                 Principal::Unverified => {
-                    asked = RequestContext {
+                    context = RequestContext {
                         principal: login::verify_on_master(call).await?,
                         ..call.clone()
                     };
-                    revocation::watch(&asked);
-                    &asked
+                    revocation::watch(&context);
+                    &context
                 }
                 _ => call,
             };
-            let seen = authorization::check(endpoint.requirement, target, call)?;
-            let call = seen.as_ref().unwrap_or(call);
+            let filtered = authorization::check(endpoint.requirement, target, call)?;
+            let call = filtered.as_ref().unwrap_or(call);
             if endpoint.format == ResponseFormat::Json {
                 accept::require_json_accepted(&call.headers)?;
             }
@@ -197,16 +197,16 @@ pub(crate) async fn serve_locally(
         }
         None => Err(ApiError::MethodNotAllowed),
     };
-    match answer {
+    match response {
         Err(ApiError::MethodNotAllowed) => {
-            let mut answer = match call.method {
+            let mut response = match call.method {
                 Method::OPTIONS => reply::empty(StatusCode::OK),
                 _ => ApiError::MethodNotAllowed.reply(),
             };
             if let Ok(allow) = HeaderValue::from_str(&target.allow()) {
-                answer.headers_mut().insert(header::ALLOW, allow);
+                response.headers_mut().insert(header::ALLOW, allow);
             }
-            Ok(answer)
+            Ok(response)
         }
         other => other,
     }

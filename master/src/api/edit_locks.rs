@@ -51,23 +51,23 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    fn is_ready<F: Future>(turn: F) -> bool {
+    fn is_ready<F: Future>(future: F) -> bool {
         let mut context = Context::from_waker(Waker::noop());
-        matches!(pin!(turn).poll(&mut context), Poll::Ready(_))
+        matches!(pin!(future).poll(&mut context), Poll::Ready(_))
     }
 
     #[tokio::test]
     async fn an_app_lock_conflicts_only_with_itself_and_the_global_lock() {
         let editing = EditLocks::default();
-        let (one, other) = (AppId::new("/one"), AppId::new("/other"));
-        let turn = editing.lock_app(&one).await;
-        assert!(!is_ready(editing.lock_app(&one)));
+        let (first, other) = (AppId::new("/one"), AppId::new("/other"));
+        let guard = editing.lock_app(&first).await;
+        assert!(!is_ready(editing.lock_app(&first)));
         assert!(is_ready(editing.lock_app(&other)));
         assert!(!is_ready(editing.lock_all()));
-        drop(turn);
-        let turn = editing.lock_all().await;
+        drop(guard);
+        let guard = editing.lock_all().await;
         assert!(!is_ready(editing.lock_app(&other)) && !is_ready(editing.lock_all()));
-        drop(turn);
-        assert!(is_ready(editing.lock_app(&one)));
+        drop(guard);
+        assert!(is_ready(editing.lock_app(&first)));
     }
 }

@@ -159,13 +159,13 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
 
 impl Resource {
     fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
-        let named = |endpoint: &&Endpoint| match *method {
+        let matches_method = |endpoint: &&Endpoint| match *method {
             Method::HEAD => {
                 endpoint.method == Method::GET && endpoint.format != ResponseFormat::Stream
             }
             _ => endpoint.method == *method,
         };
-        self.endpoints.iter().find(named)
+        self.endpoints.iter().find(matches_method)
     }
 }
 
@@ -176,9 +176,9 @@ impl RouteMatch {
 
     /// Returns the value of the `Allow` header for this path.
     pub(crate) fn allow(&self) -> String {
-        let own = self.resource.endpoints.iter().map(|endpoint| endpoint.method.as_str());
+        let methods = self.resource.endpoints.iter().map(|endpoint| endpoint.method.as_str());
         let head = self.endpoint(&Method::HEAD).map(|_| "HEAD");
-        let mut all: Vec<&str> = own.chain(head).chain(["OPTIONS"]).collect();
+        let mut all: Vec<&str> = methods.chain(head).chain(["OPTIONS"]).collect();
         all.sort_unstable();
         all.join(", ")
     }

@@ -306,7 +306,7 @@ impl ApiError {
     /// Builds the HTTP response.
     pub(crate) fn reply(&self) -> Reply {
         let status = self.status();
-        let mut answer = match self {
+        let mut response = match self {
             ApiError::MalformedJson { details } => {
                 reply::json(status, &ErrorBody::malformed_json(details))
             }
@@ -332,19 +332,19 @@ impl ApiError {
         };
         match self {
             ApiError::UpgradeNeeded(protocol) => {
-                answer.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(protocol));
+                response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(protocol));
             }
             ApiError::AccessDenied { .. }
             | ApiError::UntrustedLocal { .. }
             | ApiError::InvalidCredentials => {
-                let asks = HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
-                answer.headers_mut().insert(header::WWW_AUTHENTICATE, asks);
+                let challenge = HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
             }
             ApiError::TooManyLogins { seconds } => {
-                answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(*seconds));
+                response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(*seconds));
             }
             ApiError::NotLeader => {
-                let headers = answer.headers_mut();
+                let headers = response.headers_mut();
                 headers.insert(NOT_LEADER_HEADER, HeaderValue::from_static("true"));
                 headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
             }
@@ -352,16 +352,16 @@ impl ApiError {
             | ApiError::TooManyRequests
             | ApiError::TooManyStreams
             | ApiError::TooManyEventStreams { .. } => {
-                answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+                response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
             }
             _ => {}
         }
-        answer
+        response
     }
 }
 
-fn format_candidates(candidates: &[String], away: &[String]) -> String {
-    let mark = |id: &String| match away.contains(id) {
+fn format_candidates(candidates: &[String], unreachable: &[String]) -> String {
+    let mark = |id: &String| match unreachable.contains(id) {
         true => format!("{id} (unreachable)"),
         false => id.clone(),
     };

@@ -159,8 +159,8 @@ mod tests {
             let client = stream.local_addr().unwrap();
             let locals = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
             assert_eq!(locals.identify(client), LocalClient::Trusted);
-            let own = fs::read_to_string("/proc/self/cgroup").unwrap();
-            let tasks = own.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
+            let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap();
+            let tasks = cgroups.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
             assert_eq!(LocalAccess { owner: None, tasks }.identify(client), LocalClient::Task);
             drop(stream);
             assert_eq!(locals.identify(client), LocalClient::Unknown);

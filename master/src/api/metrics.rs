@@ -34,8 +34,8 @@ pub(crate) async fn metrics(call: &RequestContext, text: bool) -> Reply {
 }
 
 fn is_scraper(headers: &HeaderMap) -> bool {
-    let named = |value: &str| value.contains(TEXT) || value.contains("openmetrics-text");
-    headers.get_all(header::ACCEPT).iter().filter_map(|v| v.to_str().ok()).any(named)
+    let is_prometheus = |value: &str| value.contains(TEXT) || value.contains("openmetrics-text");
+    headers.get_all(header::ACCEPT).iter().filter_map(|v| v.to_str().ok()).any(is_prometheus)
 }
 
 /// Text in Prometheus' format.
@@ -88,7 +88,7 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
     // The process name is in parentheses and may contain spaces.
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |place: usize| fields.get(place).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
+    let ticks = |index: usize| fields.get(index).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
     let busy = seconds((ticks(11) + ticks(12)) * TICK_MS);
     out.metric(
         "process_cpu_seconds_total",
@@ -126,25 +126,25 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
 
 /// Writes the metrics of this host and its apps.
 fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
-    let machine = &measured.machine;
-    out.metric("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", machine.cpus);
+    let host = &measured.machine;
+    out.metric("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", host.cpus);
     for (name, help, value) in [
-        ("memory_bytes", "Total memory of this host.", machine.memory_bytes),
+        ("memory_bytes", "Total memory of this host.", host.memory_bytes),
         (
             "memory_available_bytes",
             "Memory available to processes.",
-            machine.memory_available_bytes,
+            host.memory_available_bytes,
         ),
-        ("disk_bytes", "Size of the disk that holds this node's data.", machine.disk_bytes),
+        ("disk_bytes", "Size of the disk that holds this node's data.", host.disk_bytes),
         (
             "disk_free_bytes",
             "Free space on the disk that holds this node's data.",
-            machine.disk_free_bytes,
+            host.disk_free_bytes,
         ),
     ] {
         out.metric(&format!("bramble_machine_{name}"), "gauge", help, value);
     }
-    let busy = seconds(machine.busy_ms);
+    let busy = seconds(host.busy_ms);
     out.metric(
         "bramble_machine_cpu_seconds_total",
         "counter",
@@ -156,16 +156,16 @@ fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
         "bramble_machine_disk_written_bytes_total",
         "counter",
         help,
-        machine.written_bytes,
+        host.written_bytes,
     );
     let vitals = &measured.vitals;
     let help = "Highest temperature sensor reading on this host.";
     out.optional_metric("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
-    for (name, help, trouble) in [
+    for (name, help, occurrence) in [
         ("undervoltage", "1 while the power supply voltage is too low.", vitals.undervoltage),
         ("throttled", "1 while the CPU is throttled by heat or undervoltage.", vitals.throttled),
     ] {
-        let now = trouble.map(|trouble| u8::from(trouble == Occurrence::Now));
+        let now = occurrence.map(|occurrence| u8::from(occurrence == Occurrence::Now));
         out.optional_metric(&format!("bramble_machine_{name}"), "gauge", help, now);
     }
     let mut apps: BTreeMap<&AppId, (u64, u64, u64)> = BTreeMap::new();
@@ -200,24 +200,24 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
     let apps = || traffic.iter().take(APPS_MAX);
     const REQUESTS: &str = "bramble_http_requests_total";
     out.head(REQUESTS, "counter", "Requests that this node proxied to the app.");
-    apps().for_each(|(app, one)| out.value(REQUESTS, &[("app", app.as_str())], one.requests));
+    apps().for_each(|(app, stats)| out.value(REQUESTS, &[("app", app.as_str())], stats.requests));
     const ERRORS: &str = "bramble_http_errors_total";
     out.head(ERRORS, "counter", "Proxied requests with a 5xx response.");
-    apps().for_each(|(app, one)| out.value(ERRORS, &[("app", app.as_str())], one.errors));
+    apps().for_each(|(app, stats)| out.value(ERRORS, &[("app", app.as_str())], stats.errors));
     const DURATION: &str = "bramble_http_request_duration_seconds";
     out.head(DURATION, "histogram", "Time until the app started to respond.");
-    for (app, one) in apps() {
+    for (app, stats) in apps() {
         let mut sum = 0;
-        for (place, count) in one.latency.iter().enumerate() {
+        for (bucket, count) in stats.latency.iter().enumerate() {
             sum += count;
-            let limit = match place + 1 == one.latency.len() {
+            let limit = match bucket + 1 == stats.latency.len() {
                 true => "+Inf".to_string(),
-                false => seconds(1 << place).to_string(),
+                false => seconds(1 << bucket).to_string(),
             };
             let labels = [("app", app.as_str()), ("le", limit.as_str())];
             out.value(&format!("{DURATION}_bucket"), &labels, sum);
         }
-        out.value(&format!("{DURATION}_sum"), &[("app", app.as_str())], seconds(one.total_ms));
+        out.value(&format!("{DURATION}_sum"), &[("app", app.as_str())], seconds(stats.total_ms));
         out.value(&format!("{DURATION}_count"), &[("app", app.as_str())], sum);
     }
 }
@@ -225,11 +225,11 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
 /// Writes the metrics of a master. Only the leader reports cluster-wide metrics, so that they are
 /// counted once.
 fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
-    let (api, leads) = (&call.shared.api, call.shared.is_leader());
+    let (api, is_leader) = (&call.shared.api, call.shared.is_leader());
     if !api.has_state {
         return;
     }
-    out.metric("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(leads));
+    out.metric("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(is_leader));
     let applied = api.store.read(|state| state.applied_index);
     out.metric(
         "bramble_raft_applied_index",
@@ -237,7 +237,7 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
         "Index of the last applied Raft log entry.",
         applied,
     );
-    if !leads {
+    if !is_leader {
         return;
     }
     if let LeaderRoute::Local { term } = *api.masters.leader_route().borrow() {
@@ -252,7 +252,7 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
         let problems = active_alerts(state, &vitals, now);
         out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
         for kind in AlertKind::KINDS {
-            let count = problems.iter().filter(|one| one.kind.kind() == kind).count();
+            let count = problems.iter().filter(|problem| problem.kind.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
         out.head(
@@ -260,8 +260,8 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
             "gauge",
             "1 for each active alert, labeled with its node or app.",
         );
-        for one in problems.iter().take(APPS_MAX) {
-            let labels = [("kind", one.kind.kind()), ("subject", one.subject.name())];
+        for problem in problems.iter().take(APPS_MAX) {
+            let labels = [("kind", problem.kind.kind()), ("subject", problem.subject.name())];
             out.value("bramble_problem", &labels, 1);
         }
     });
@@ -270,10 +270,10 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
 fn cluster_metrics(out: &mut PrometheusText, state: &State) {
     out.head("bramble_machines", "gauge", "Number of nodes by state.");
     let drained = |agent: &AgentId| state.draining.contains_key(agent);
-    let away = state.agents.values().filter(|agent| !agent.reachable).count();
-    let closed = state.agents.values().filter(|one| one.reachable && drained(&one.id)).count();
-    let connected = state.agents.len() - away - closed;
-    for (name, count) in [("connected", connected), ("away", away), ("drained", closed)] {
+    let unreachable = state.agents.values().filter(|agent| !agent.reachable).count();
+    let closed = state.agents.values().filter(|candidate| candidate.reachable && drained(&candidate.id)).count();
+    let connected = state.agents.len() - unreachable - closed;
+    for (name, count) in [("connected", connected), ("away", unreachable), ("drained", closed)] {
         out.value("bramble_machines", &[("state", name)], count);
     }
     out.metric(
@@ -289,8 +289,8 @@ fn cluster_metrics(out: &mut PrometheusText, state: &State) {
         .map(|record| (record.app.id.as_str(), record.app.instances, state.counts(&record.app.id)))
         .collect();
     out.head("bramble_app_instances_wanted", "gauge", "Desired number of instances.");
-    for (app, wanted, _) in &counts {
-        out.value("bramble_app_instances_wanted", &[("app", app)], wanted);
+    for (app, desired, _) in &counts {
+        out.value("bramble_app_instances_wanted", &[("app", app)], desired);
     }
     out.head("bramble_app_instances_running", "gauge", "Number of running instances.");
     for (app, _, counts) in &counts {
@@ -316,9 +316,9 @@ impl MarathonMetrics {
     fn read(call: &RequestContext) -> MarathonMetrics {
         let shared = &call.shared;
         let mut gauges = call.api().store.read(|state| {
-            let in_state = |wanted: fn(TaskState) -> bool| {
+            let in_state = |predicate: fn(TaskState) -> bool| {
                 let tasks = state.instances.values().filter_map(|i| i.task.as_ref());
-                tasks.filter(|task| wanted(task.state)).count() as f64
+                tasks.filter(|task| predicate(task.state)).count() as f64
             };
             let waiting = state.instances.values().filter(|i| i.is_waiting()).count();
             let reachable = state.agents.values().filter(|a| a.reachable).count();

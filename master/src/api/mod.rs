@@ -187,8 +187,8 @@ impl Api {
     /// Returns why the cluster has rejected this node, if it has. A master can also learn of its
     /// removal from its own log.
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {
-        let own = self.roster.as_ref().map(|roster| &roster.own);
-        let removed = self.store.read(|s| own.is_some_and(|own| s.removed.contains_key(own)));
+        let local_id = self.roster.as_ref().map(|roster| &roster.own);
+        let removed = self.store.read(|s| local_id.is_some_and(|local_id| s.removed.contains_key(local_id)));
         (*self.dismissal.borrow()).or(removed.then_some(Dismissal::Removed))
     }
 }

@@ -6,9 +6,9 @@ use http::{HeaderValue, StatusCode, header};
 
 /// `/`: redirects to the web UI, which has the same path as in Marathon.
 pub(crate) fn root() -> Reply {
-    let mut answer = reply::empty(StatusCode::FOUND);
-    answer.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/ui/"));
-    answer
+    let mut response = reply::empty(StatusCode::FOUND);
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/ui/"));
+    response
 }
 
 /// The JSON schema of an app's definition.

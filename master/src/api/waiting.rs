@@ -22,12 +22,12 @@ pub async fn while_waiting<T>(
 }
 
 async fn refuse(listeners: &Listeners, why: &str) -> std::convert::Infallible {
-    let answer = unavailable_response(why);
+    let response = unavailable_response(why);
     loop {
         // Accept errors are ignored; the client will retry.
         tokio::select! {
-            Ok((stream, _)) = listeners.tcp.accept() => respond(stream, answer.clone()),
-            Ok((stream, _)) = listeners.unix.accept() => respond(stream, answer.clone()),
+            Ok((stream, _)) = listeners.tcp.accept() => respond(stream, response.clone()),
+            Ok((stream, _)) = listeners.unix.accept() => respond(stream, response.clone()),
             else => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -43,12 +43,12 @@ fn unavailable_response(why: &str) -> Vec<u8> {
     .into_bytes()
 }
 
-fn respond(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, answer: Vec<u8>) {
+fn respond(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, response: Vec<u8>) {
     tokio::spawn(tokio::time::timeout(CLIENT_TIMEOUT, async move {
         let mut request = vec![0; REQUEST_BYTES_MAX];
         // Closing with unread data would reset the connection, and the response could be lost.
         let _ = stream.read(&mut request).await;
-        let _ = stream.write_all(&answer).await;
+        let _ = stream.write_all(&response).await;
         let _ = stream.shutdown().await;
     }));
 }

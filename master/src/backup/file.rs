@@ -185,9 +185,9 @@ mod tests {
 
     #[test]
     fn encrypted_files_leak_nothing_and_need_their_passphrase() {
-        let plain = write(&backup()).expect("writes");
-        assert!(holds(&plain, b"open sesame") && !is_sealed(&plain).expect("reads").1);
-        let sealed = seal_in_rounds(&plain, &word("p"), FEW).expect("seals");
+        let plaintext = write(&backup()).expect("writes");
+        assert!(holds(&plaintext, b"open sesame") && !is_sealed(&plaintext).expect("reads").1);
+        let sealed = seal_in_rounds(&plaintext, &word("p"), FEW).expect("seals");
         for part in [&b"open sesame"[..], b"authority", b"token"] {
             assert!(!holds(&sealed, part), "{part:?}");
         }
@@ -199,7 +199,7 @@ mod tests {
         assert!(matches!(open(&sealed, Some(&word("q"))), Err(BackupError::Passphrase(_))));
         assert!(matches!(open(&sealed, None), Err(BackupError::Sealed)));
         assert!(matches!(seal(&sealed, &word("p")), Err(BackupError::Sealed)));
-        assert!(open(&plain, None).is_ok());
+        assert!(open(&plaintext, None).is_ok());
     }
 
     #[test]
@@ -213,15 +213,15 @@ mod tests {
 
     #[test]
     fn invalid_damaged_and_newer_files_have_distinct_errors() {
-        let plain = write(&backup()).expect("writes");
+        let plaintext = write(&backup()).expect("writes");
         assert!(matches!(open(b"junk", None), Err(BackupError::NotABackup)));
         assert!(matches!(open(&[], None), Err(BackupError::NotABackup)));
-        assert!(matches!(open(&plain[..plain.len() / 2], None), Err(BackupError::NotABackup)));
-        let mut file = File::read(&plain).expect("reads");
+        assert!(matches!(open(&plaintext[..plaintext.len() / 2], None), Err(BackupError::NotABackup)));
+        let mut file = File::read(&plaintext).expect("reads");
         file.body[3] ^= 1;
         let damaged = file.encode().expect("encodes");
         assert!(matches!(open(&damaged, None), Err(BackupError::Damaged)));
-        let mut file = File::read(&plain).expect("reads");
+        let mut file = File::read(&plaintext).expect("reads");
         file.format = 2;
         assert!(matches!(
             open(&file.encode().expect("encodes"), None),

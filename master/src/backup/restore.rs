@@ -64,13 +64,13 @@ pub async fn restore(
         }
         _ => None,
     };
-    let known = state.nodes.get(&node_id);
+    let existing = state.nodes.get(&node_id);
     let node = Node {
         id: node_id.clone(),
-        name: known.map_or(name, |known| &known.name).into(),
-        role: known.map_or(NodeRole::Full, |known| known.role),
+        name: existing.map_or(name, |existing| &existing.name).into(),
+        role: existing.map_or(NodeRole::Full, |existing| existing.role),
         public_key: key.public_key().to_vec(),
-        admitted_at: known.map_or(state.now, |known| known.admitted_at),
+        admitted_at: existing.map_or(state.now, |existing| existing.admitted_at),
     };
     let log = ConsensusConfig::of_node(data_dir, node_id.clone());
     let (name, role) = (node.name.clone(), node.role);
@@ -126,7 +126,7 @@ mod tests {
 
     impl Master {
         async fn start(dir: &Path) -> Master {
-            let Keys { identity, bootstrap: founding, cluster_id } =
+            let Keys { identity, bootstrap: bootstrap_keys, cluster_id } =
                 Keys::load_or_create(dir, NodeRole::Full).expect("keys");
             let mut config = ConsensusConfig::new(dir.join("master/raft"), identity.key.node_id());
             config.disk_reserve_bytes = 0;
@@ -139,7 +139,7 @@ mod tests {
                 store: store.clone(),
                 propose: consensus.clone(),
                 vault: vault.clone(),
-                bootstrap_keys: founding,
+                bootstrap_keys: bootstrap_keys,
                 peers: None,
             };
             let authority = Arc::new(authority);
@@ -147,19 +147,19 @@ mod tests {
         }
 
         async fn found(&self) {
-            let founding = self.authority.bootstrap_keys.as_ref().expect("a founder");
-            let founder = founding.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
-            let cluster = founding.cluster(&self.cluster_id);
-            self.consensus.propose(Command::Found { cluster, founder }).await.expect("commits");
+            let bootstrap_keys = self.authority.bootstrap_keys.as_ref().expect("a founder");
+            let bootstrap_node = bootstrap_keys.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
+            let cluster = bootstrap_keys.cluster(&self.cluster_id);
+            self.consensus.propose(Command::Found { cluster, founder: bootstrap_node }).await.expect("commits");
         }
 
         /// Waits until the cluster CA is stored in the state.
         async fn provide(&self) {
             let mut changes = self.store.watch();
-            let there =
+            let is_present =
                 |state: &State| state.cluster.as_ref().is_some_and(|c| c.authority.is_some());
             let provided = async {
-                while !self.store.read(there) {
+                while !self.store.read(is_present) {
                     changes.changed().await.expect("the store lives");
                 }
             };
@@ -187,13 +187,13 @@ mod tests {
         let without_secrets = old.backup().await;
         old.vault.put("db", &Secret::new(b"open sesame".to_vec())).await.expect("puts");
         old.provide().await;
-        let plain = old.backup().await;
+        let plaintext = old.backup().await;
         let old_token = old.authority.token().expect("opens");
         let old_ca = old.authority.ca().expect("opens").certificate().to_vec();
         old.consensus.shutdown().await;
 
         let at = dir.path().join("new");
-        let backup = open(&plain, None).expect("opens");
+        let backup = open(&plaintext, None).expect("opens");
         let clock = Time(1_800_000_000_000);
         let restored = restore(&at, "pi-9", backup, clock).await.expect("restores");
         assert_eq!(restored.cluster_id, old.cluster_id);
@@ -222,7 +222,7 @@ mod tests {
         let old = Master::start(&dir.path().join("old")).await;
         old.found().await;
         old.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("puts");
-        let plain = old.backup().await;
+        let plaintext = old.backup().await;
         old.consensus.shutdown().await;
         let take: [fn(&mut Backup); 4] = [
             |backup| drop(backup.authority_key.take()),
@@ -232,13 +232,13 @@ mod tests {
         ];
         for (n, take) in take.into_iter().enumerate() {
             let at = dir.path().join(n.to_string());
-            let mut backup = open(&plain, None).expect("opens");
+            let mut backup = open(&plaintext, None).expect("opens");
             take(&mut backup);
             assert!(restore(&at, "b", backup, Time(0)).await.is_err(), "{n}");
             assert!(!at.exists(), "{n}");
         }
         let at = dir.path().join("k");
-        let mut backup = open(&plain, None).expect("opens");
+        let mut backup = open(&plaintext, None).expect("opens");
         backup.data_key = None;
         let lacks = restore(&at, "b", backup, Time(0)).await;
         assert!(matches!(lacks, Err(BackupError::Missing("data key"))));

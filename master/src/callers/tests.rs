@@ -30,9 +30,9 @@ impl Lab {
     /// Connects to the master and returns the node's end and the master's end.
     async fn link(&self, from: &Endpoint) -> (Connection, Connection) {
         let at = self.master.local_addr().unwrap();
-        let (dialled, answered) =
+        let (dialled, accepted) =
             tokio::join!(from.connect(at, Alpn::Raft, None), self.master.accept());
-        (dialled.unwrap().connection, answered.unwrap().connection)
+        (dialled.unwrap().connection, accepted.unwrap().connection)
     }
 }
 
@@ -46,20 +46,20 @@ fn endpoint(ca: &ClusterCa, key: NodeKey) -> Endpoint {
 async fn a_clone_is_rejected_while_the_original_responds() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let (first, second) = (lab.process(), lab.process());
-    let (dialled, one) = lab.link(&first).await;
-    callers.register(&lab.node(), &one);
-    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await);
+    let (dialled, original) = lab.link(&first).await;
+    callers.register(&lab.node(), &original);
+    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await);
     let (_other_dialled, other) = lab.link(&second).await;
     callers.register(&lab.node(), &other);
     assert!(!callers.accept_incarnation(&lab.node(), 2, &other).await, "the first one answers");
-    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await, "and goes on");
+    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await, "and goes on");
     let clones = callers.cloned(|_| "pi".into());
     assert_eq!(clones.len(), 1);
-    assert_eq!(clones[0].address, one.remote_address().to_string());
+    assert_eq!(clones[0].address, original.remote_address().to_string());
     assert_eq!(clones[0].refused, other.remote_address().to_string());
 
     dialled.close(0u32.into(), b"gone");
-    one.closed().await;
+    original.closed().await;
     assert!(callers.accept_incarnation(&lab.node(), 2, &other).await, "nobody else is there");
 }
 
@@ -67,8 +67,8 @@ async fn a_clone_is_rejected_while_the_original_responds() {
 async fn a_restart_is_not_a_clone() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let process = lab.process();
-    let (_dialled, one) = lab.link(&process).await;
-    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await);
+    let (_dialled, original) = lab.link(&process).await;
+    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await);
     // The node reconnects from the same port, as after a kill, while the old connection still
     // appears open.
     let (_again, two) = lab.link(&process).await;
@@ -81,8 +81,8 @@ async fn a_restart_is_not_a_clone() {
 async fn connections_of_a_removed_node_close_with_the_reason() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let process = lab.process();
-    let (dialled, one) = lab.link(&process).await;
-    callers.register(&lab.node(), &one);
+    let (dialled, accepted) = lab.link(&process).await;
+    callers.register(&lab.node(), &accepted);
     callers.disconnect(&lab.node(), Dismissal::Removed);
     assert_eq!(Dismissal::of(&dialled.closed().await), Some(Dismissal::Removed));
 }

@@ -153,8 +153,8 @@ impl Disk {
     /// Opens or creates the store in `dir`.
     pub fn open(dir: &Path, reserve: Option<Reserve>) -> Result<Self, DiskError> {
         #[cfg(feature = "simulation")]
-        if let Some(platter) = super::simulated::fake_disk(dir) {
-            return Ok(Self::with_backend(DiskBackend::Memory(platter)));
+        if let Some(fake_disk) = super::simulated::fake_disk(dir) {
+            return Ok(Self::with_backend(DiskBackend::Memory(fake_disk)));
         }
         let settings = sled::Config::new()
             .path(dir)
@@ -242,8 +242,8 @@ impl Disk {
                 DiskError::FailedEarlier(self.failed.get_or_init(|| error).clone())
             }),
             #[cfg(feature = "simulation")]
-            DiskBackend::Memory(platter) => {
-                platter.write(changes.changes);
+            DiskBackend::Memory(fake_disk) => {
+                fake_disk.write(changes.changes);
                 Ok(())
             }
         }
@@ -257,7 +257,7 @@ impl Disk {
                 Ok(db.get(key).map_err(DiskError::Read)?.map(|v| v.to_vec()))
             }
             #[cfg(feature = "simulation")]
-            DiskBackend::Memory(platter) => Ok(platter.get(key)),
+            DiskBackend::Memory(fake_disk) => Ok(fake_disk.get(key)),
         }
     }
 
@@ -277,7 +277,7 @@ impl Disk {
                 pairs
             }
             #[cfg(feature = "simulation")]
-            DiskBackend::Memory(platter) => super::simulated::Pairs::Memory(platter.scan(from, to)),
+            DiskBackend::Memory(fake_disk) => super::simulated::Pairs::Memory(fake_disk.scan(from, to)),
         }
     }
 
@@ -289,10 +289,10 @@ impl Disk {
         done: impl FnOnce(Result<(), Arc<DiskError>>) + Send + 'static,
     ) {
         #[cfg(feature = "simulation")]
-        if let DiskBackend::Memory(platter) = &self.backend {
+        if let DiskBackend::Memory(fake_disk) = &self.backend {
             let (disk, watermark) = (self.clone(), self.watermark());
             let synced = move || done(disk.record(watermark).map_err(Arc::new));
-            return platter.sync_then(Box::new(synced));
+            return fake_disk.sync_then(Box::new(synced));
         }
         let mut waiting = lock(&self.waiting);
         waiting.calls.push(Box::new(done));

@@ -39,8 +39,8 @@ impl ElectionTiming {
         Self { counted_from: (now, term), steady_from: (now, term) }
     }
 
-    fn observe(&mut self, now: Instant, term: u64, led: bool) -> Stability {
-        if !led || term != self.steady_from.1 {
+    fn observe(&mut self, now: Instant, term: u64, has_leader: bool) -> Stability {
+        if !has_leader || term != self.steady_from.1 {
             self.steady_from = (now, term);
         }
         // After a restart, Raft's first reported term includes all earlier elections, so start
@@ -70,12 +70,12 @@ impl Consensus {
         let mut leadership = self.leadership();
         let mut weather = ElectionTiming::new(Instant::now(), leadership.borrow().term);
         loop {
-            let (term, led) = {
-                let seen = leadership.borrow_and_update();
-                (seen.term, seen.leader.is_some())
+            let (term, has_leader) = {
+                let current = leadership.borrow_and_update();
+                (current.term, current.leader.is_some())
             };
             let profile = self.profile();
-            let outcome = match weather.observe(Instant::now(), term, led) {
+            let outcome = match weather.observe(Instant::now(), term, has_leader) {
                 Stability::Storm if profile == Some(Profile::Fast) => {
                     tracing::warn!(
                         term,
@@ -154,10 +154,10 @@ mod tests {
                 ],
             ),
         ];
-        for (name, seen) in cases {
+        for (name, observations) in cases {
             let mut weather = ElectionTiming::new(start, 1);
-            for (ms, term, led, expected) in seen {
-                assert_eq!(weather.observe(at(*ms), *term, *led), *expected, "{name} at {ms}");
+            for (ms, term, has_leader, expected) in observations {
+                assert_eq!(weather.observe(at(*ms), *term, *has_leader), *expected, "{name} at {ms}");
             }
         }
         let mut restarted = ElectionTiming::new(start, 0);

@@ -59,8 +59,8 @@ impl EngineParts {
     /// Starts Raft. Without a `profile`, selects the profile from the stored membership.
     pub async fn start(&self, profile: Option<Profile>) -> Result<Engine, ConsensusError> {
         let mut log = LogStore::new(self.disk.clone());
-        let mut machine = self.state_machine.clone();
-        let membership = StorageHelper::new(&mut log, &mut machine)
+        let mut state_machine = self.state_machine.clone();
+        let membership = StorageHelper::new(&mut log, &mut state_machine)
             .get_membership()
             .await
             .map_err(|e| ConsensusError::ReadMembership(Box::new(e)))?;
@@ -74,7 +74,7 @@ impl EngineParts {
         let config = profile.config(self.snapshot_every)?;
         let appended_bytes = log.appended_bytes();
         let network = Network::new(self.peers.clone());
-        let raft = Raft::new(self.id, config, network, log.clone(), machine)
+        let raft = Raft::new(self.id, config, network, log.clone(), state_machine)
             .await
             .map_err(|e| ConsensusError::Start(Box::new(e)))?;
         let mut voters = membership.voter_ids();
@@ -94,11 +94,11 @@ impl EngineParts {
             space: self.space.clone(),
         };
         let timing = profile.candidacy();
-        let (peers, standing) = (self.peers.clone(), self.election_state.clone());
+        let (peers, election_state) = (self.peers.clone(), self.election_state.clone());
         let elector = RequestHandler {
             raft: raft.clone(),
             log: log.clone(),
-            standing: standing.clone(),
+            standing: election_state.clone(),
             lease: timing.map(|timing| timing.lease),
             space: self.space.clone(),
         };
@@ -107,10 +107,10 @@ impl EngineParts {
             raft: raft.clone(),
             log,
             peers,
-            standing,
+            standing: election_state,
             timing,
         });
-        let standing = candidacy.map(|candidacy| tokio::spawn(candidacy.run()));
+        let election_state = candidacy.map(|candidacy| tokio::spawn(candidacy.run()));
         let (proposer, batcher) =
             Proposer::new(raft.clone(), self.store.clone(), self.space.clone());
         let (supervising, batching) = (tokio::spawn(supervisor.run()), tokio::spawn(batcher.run()));
@@ -120,7 +120,7 @@ impl EngineParts {
             proposer,
             profile,
             request_handler: elector,
-            campaigning: standing,
+            campaigning: election_state,
             batching,
             supervising,
         })
@@ -146,21 +146,21 @@ impl Engine {
             raft,
             proposer,
             request_handler: elector,
-            campaigning: standing,
+            campaigning: campaigning,
             mut batching,
             supervising,
             ..
         } = self;
         drop(elector);
-        if let Some(standing) = standing {
-            standing.abort();
+        if let Some(campaigning) = campaigning {
+            campaigning.abort();
             // The task holds the log until it exits.
-            let _ = standing.await;
+            let _ = campaigning.await;
         }
         // Dropping the proposer makes the batcher exit after its queued proposals.
         drop(proposer);
-        let most = if drain { DRAIN_TIMEOUT } else { Duration::ZERO };
-        let drained = tokio::time::timeout(most, &mut batching).await.is_ok();
+        let drain_timeout = if drain { DRAIN_TIMEOUT } else { Duration::ZERO };
+        let drained = tokio::time::timeout(drain_timeout, &mut batching).await.is_ok();
         if let Err(error) = raft.shutdown().await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,

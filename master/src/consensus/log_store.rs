@@ -87,11 +87,11 @@ impl EntryCache {
         if start < first || start >= end || end > last + 1 {
             return None;
         }
-        let mut taken = 0;
-        let wanted = self.0.iter().filter(|(entry, _)| (start..end).contains(&entry.log_id.index));
-        let within = wanted.take_while(|(_, bytes)| {
-            let more = taken <= budget;
-            taken += bytes;
+        let mut total_bytes = 0;
+        let in_range = self.0.iter().filter(|(entry, _)| (start..end).contains(&entry.log_id.index));
+        let within = in_range.take_while(|(_, bytes)| {
+            let more = total_bytes <= budget;
+            total_bytes += bytes;
             more
         });
         Some(within.map(|(entry, _)| entry.clone()).collect())

@@ -20,11 +20,11 @@ pub struct Members(pub Arc<Consensus>);
 
 impl Membership for Members {
     fn members(&self) -> Vec<Member> {
-        self.0.metrics().filter(is_leader).map(|seen| list_members(&seen)).unwrap_or_default()
+        self.0.metrics().filter(is_leader).map(|metrics| list_members(&metrics)).unwrap_or_default()
     }
 
     fn known(&self) -> Vec<Member> {
-        self.0.metrics().map(|seen| list_members(&seen)).unwrap_or_default()
+        self.0.metrics().map(|metrics| list_members(&metrics)).unwrap_or_default()
     }
 
     fn lost_logs(&self) -> BTreeSet<NodeId> {
@@ -35,8 +35,8 @@ impl Membership for Members {
         self.0.log_damage()
     }
 
-    fn transfer_leadership(&self, most: Duration) -> TransferFuture<'_> {
-        Box::pin(self.0.transfer_leadership(most))
+    fn transfer_leadership(&self, timeout: Duration) -> TransferFuture<'_> {
+        Box::pin(self.0.transfer_leadership(timeout))
     }
 
     fn resume_campaigning(&self) {
@@ -57,23 +57,23 @@ impl Membership for Members {
     }
 }
 
-fn is_leader(seen: &Metrics) -> bool {
-    seen.state == ServerState::Leader
+fn is_leader(metrics: &Metrics) -> bool {
+    metrics.state == ServerState::Leader
 }
 
-fn list_members(seen: &Metrics) -> Vec<Member> {
-    let last = seen.last_log_index.unwrap_or_default();
-    let membership = seen.membership_config.membership();
+fn list_members(metrics: &Metrics) -> Vec<Member> {
+    let last = metrics.last_log_index.unwrap_or_default();
+    let membership = metrics.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let member = |(id, peer): (&u64, &Peer)| {
-        let matched = seen.replication.as_ref().and_then(|all| all.get(id).copied());
-        let lag = match (*id == seen.id, matched.flatten()) {
-            (true, _) => is_leader(seen).then_some(0),
+        let matched = metrics.replication.as_ref().and_then(|all| all.get(id).copied());
+        let lag = match (*id == metrics.id, matched.flatten()) {
+            (true, _) => is_leader(metrics).then_some(0),
             (false, matched) => matched.map(|log| last.saturating_sub(log.index)),
         };
         let votes = voters.contains(id);
-        let standing = if votes { RaftRole::Voter } else { RaftRole::Learner };
-        Member { id: peer.id.clone(), raft_role: standing, lag }
+        let raft_role = if votes { RaftRole::Voter } else { RaftRole::Learner };
+        Member { id: peer.id.clone(), raft_role, lag }
     };
     membership.nodes().map(member).collect()
 }
@@ -82,27 +82,27 @@ async fn apply_change(
     consensus: &Consensus,
     change: MembershipChange,
 ) -> Result<(), MembershipError> {
-    let refused = |what: &dyn std::fmt::Display| MembershipError::Refused(what.to_string());
+    let reject = |what: &dyn std::fmt::Display| MembershipError::Refused(what.to_string());
     if let MembershipChange::AddLearner(_) = change
         && consensus.profile() == Some(Profile::SingleVoter)
     {
         // This restarts Raft. The next leader, most likely this master, then repeats the change.
-        return consensus.set_profile(Profile::multi_voter()).await.map_err(|e| refused(&e));
+        return consensus.set_profile(Profile::multi_voter()).await.map_err(|e| reject(&e));
     }
     let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeader)?;
-    let id = |node| raft_id(node).map_err(|e| refused(&e));
+    let id = |node| raft_id(node).map_err(|e| reject(&e));
     match change {
         MembershipChange::AddLearner(node) => {
             let peer = Peer { id: node.clone() };
-            raft.add_learner(id(&node)?, peer, false).await.map_err(|e| refused(&e))?;
+            raft.add_learner(id(&node)?, peer, false).await.map_err(|e| reject(&e))?;
         }
         MembershipChange::SetVoters(nodes) => {
             let voters = nodes.iter().map(id).collect::<Result<BTreeSet<u64>, _>>()?;
-            raft.change_membership(voters, true).await.map_err(|e| refused(&e))?;
+            raft.change_membership(voters, true).await.map_err(|e| reject(&e))?;
         }
         MembershipChange::Remove(node) => {
-            let gone = ChangeMembers::RemoveNodes(BTreeSet::from([id(&node)?]));
-            let removal = raft.change_membership(gone, true).await.map_err(|e| refused(&e))?;
+            let remove_nodes = ChangeMembers::RemoveNodes(BTreeSet::from([id(&node)?]));
+            let removal = raft.change_membership(remove_nodes, true).await.map_err(|e| reject(&e))?;
             if let Some(peers) = consensus.peers() {
                 peers.readmit(&node, removal.log_id).await;
             }

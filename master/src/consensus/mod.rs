@@ -187,8 +187,8 @@ impl Consensus {
         let lock = DirLock::acquire(&config.dir)?;
         let (leadership, leadership_seen) = watch::channel(Leadership::default());
         let (failure, failure_seen) = watch::channel(None);
-        let standing = Arc::new(ElectionState::default());
-        let Stores { disk, snapshots, store, machine } = stores::open(&config, apply)?;
+        let election_state = Arc::new(ElectionState::default());
+        let Stores { disk, snapshots, store, machine: state_machine } = stores::open(&config, apply)?;
         let parts = Arc::new(EngineParts {
             id,
             bootstraps: config.bootstraps,
@@ -196,9 +196,9 @@ impl Consensus {
             disk,
             snapshots,
             store: store.clone(),
-            state_machine: machine,
+            state_machine: state_machine,
             peers: Arc::new(WatchedLink::new(peers)),
-            election_state: standing.clone(),
+            election_state: election_state.clone(),
             leadership,
             failure,
             snapshot_every: config.snapshot_every,
@@ -211,7 +211,7 @@ impl Consensus {
             engine: RwLock::new(Some(engine)),
             switching: tokio::sync::Mutex::default(),
             rounds: HeartbeatRounds::default(),
-            election_state: standing,
+            election_state: election_state,
             leadership: leadership_seen,
             failure: failure_seen,
             lock: Mutex::new(Some(lock)),
@@ -275,17 +275,17 @@ impl Consensus {
     /// stopped.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<NodeId, ConsensusError> {
         let mut leadership = self.leadership();
-        let ready = |seen: &Leadership| {
-            seen.leader.as_ref().is_some_and(|leader| seen.is_leader || *leader != self.node)
+        let ready = |current: &Leadership| {
+            current.leader.as_ref().is_some_and(|leader| current.is_leader || *leader != self.node)
         };
-        let known = async {
-            let seen = leadership.wait_for(ready).await.ok()?;
-            seen.leader.clone()
+        let elected = async {
+            let current = leadership.wait_for(ready).await.ok()?;
+            current.leader.clone()
         };
         tokio::select! {
             biased;
             reason = self.failed() => Err(ConsensusError::Failed(reason)),
-            known = tokio::time::timeout(timeout, known) => match known {
+            elected = tokio::time::timeout(timeout, elected) => match elected {
                 Ok(Some(leader)) => Ok(leader),
                 Ok(None) => Err(ConsensusError::Failed("the master was shut down".to_string())),
                 Err(_) => Err(ConsensusError::NoLeader(timeout)),
@@ -336,10 +336,10 @@ impl Consensus {
     }
 
     /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
-    /// whether another master became the leader within `most`.
-    pub async fn transfer_leadership(&self, most: Duration) -> bool {
-        let Some(seen) = self.metrics() else { return false };
-        let mut voters = seen.membership_config.voter_ids();
+    /// whether another master became the leader within `timeout`.
+    pub async fn transfer_leadership(&self, timeout: Duration) -> bool {
+        let Some(metrics) = self.metrics() else { return false };
+        let mut voters = metrics.membership_config.voter_ids();
         if !self.is_leader() || voters.all(|voter| voter == self.id) {
             return false;
         }
@@ -350,8 +350,8 @@ impl Consensus {
         }
         let mut leadership = self.leadership();
         let other = leadership
-            .wait_for(|seen| seen.leader.as_ref().is_some_and(|leader| *leader != self.node));
-        match tokio::time::timeout(most, other).await {
+            .wait_for(|metrics| metrics.leader.as_ref().is_some_and(|leader| *leader != self.node));
+        match tokio::time::timeout(timeout, other).await {
             Ok(Ok(_)) => tracing::info!("leadership transferred"),
             Ok(Err(_)) => {
                 tracing::warn!("stepped down, but Raft stopped before a new leader was elected");

@@ -187,8 +187,8 @@ impl PeerNetwork {
         }
     }
 
-    fn wrong_reply<E: std::error::Error>(&self, asked: &'static str) -> CallError<E> {
-        let error = PeerError::WrongReply { peer: self.peer.clone(), asked };
+    fn wrong_reply<E: std::error::Error>(&self, request: &'static str) -> CallError<E> {
+        let error = PeerError::WrongReply { peer: self.peer.clone(), asked: request };
         RPCError::Network(NetworkError::new(&error))
     }
 }
@@ -199,16 +199,16 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, CallError<openraft::error::Infallible>> {
-        let asked = rpc.entries.len();
-        rpc.entries.truncate(self.batch_limit.next_batch(asked));
+        let requested = rpc.entries.len();
+        rpc.entries.truncate(self.batch_limit.next_batch(requested));
         let sent = rpc.entries.len();
         let last = rpc.entries.last().map(|entry| entry.log_id);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         // If this takes too long, openraft drops the future here.
         let reply = self.call(RaftRequest::Append(rpc)).await?;
-        self.batch_limit.record_response(begun.elapsed(), option.hard_ttl());
+        self.batch_limit.record_response(started_at.elapsed(), option.hard_ttl());
         match reply {
-            RaftReply::Append(AppendEntriesResponse::Success) if sent < asked => {
+            RaftReply::Append(AppendEntriesResponse::Success) if sent < requested => {
                 Ok(AppendEntriesResponse::PartialSuccess(last))
             }
             RaftReply::Append(response) => Ok(response),

@@ -120,23 +120,23 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::Empty { dir: dir.clone() });
     }
     let _lock = DirLock::acquire(dir)?;
-    let Stores { disk, snapshots, mut machine, .. } = stores::open(config, state_machine::apply)?;
+    let Stores { disk, snapshots, mut state_machine, .. } = stores::open(config, state_machine::apply)?;
     if disk.watermark().is_recovering() {
         return Err(ConsensusError::LogLost);
     }
     let mut log = LogStore::new(disk);
     let failed = |error: StorageError| ConsensusError::Storage(Box::new(error));
     let last = log.get_log_state().await.map_err(failed)?.last_log_id;
-    let (applied, _) = machine.applied_state().await.map_err(failed)?;
+    let (applied, _) = state_machine.applied_state().await.map_err(failed)?;
     let mut next = applied.map_or(0, |id| id.index + 1);
     while next <= last.map_or(0, |id| id.index) {
         let entries = log.try_get_log_entries(next..next + APPLY_BATCH_SIZE).await;
         let entries = entries.map_err(failed)?;
         let Some(reached) = entries.last().map(|entry| entry.log_id.index) else { break };
-        machine.apply(entries).await.map_err(failed)?;
+        state_machine.apply(entries).await.map_err(failed)?;
         next = reached + 1;
     }
-    let Contents { last_applied, membership, state } = machine.contents();
+    let Contents { last_applied, membership, state } = state_machine.contents();
     let Some(last_applied) = last_applied.filter(|_| state.cluster.is_some()) else {
         return Err(ConsensusError::Empty { dir: dir.clone() });
     };
@@ -228,10 +228,10 @@ mod tests {
         let first = jump_index(500, year(56));
         assert_eq!(first, year(56).0 * INDEXES_PER_MS);
         // After the first restore the cluster ran for a day with a thousand entries per second.
-        let seen = first + 24 * 3600 * 1000;
+        let observed = first + 24 * 3600 * 1000;
         let second = jump_index(500, year(56).plus_ms(24 * 3600 * 1000));
-        assert!(second > seen);
-        assert!(jump_index(seen, year(0)) > seen, "also where no clock is set");
+        assert!(second > observed);
+        assert!(jump_index(observed, year(0)) > observed, "also where no clock is set");
         assert!(jump_index(u64::MAX - 1, year(56)) == u64::MAX);
     }
 }

@@ -86,18 +86,18 @@ impl Candidacy {
         let mut wait = self.timing.random_delay(Duration::ZERO);
         loop {
             let led_until =
-                self.standing.last_leader_contact().map(|heard| heard + self.timing.lease);
+                self.standing.last_leader_contact().map(|last_contact| last_contact + self.timing.lease);
             let since = [Some(from), led_until, self.standing.last_voted()];
             let due = since.into_iter().flatten().max().unwrap_or(from) + wait;
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
                 continue;
             }
-            let seen = metrics.borrow().clone();
-            if seen.running_state.is_err() {
+            let current = metrics.borrow().clone();
+            if current.running_state.is_err() {
                 return;
             }
-            if self.may_campaign(&seen) && self.run_pre_vote(&seen).await {
+            if self.may_campaign(&current) && self.run_pre_vote(&current).await {
                 // This only fails if raft has stopped.
                 let _ = self.raft.trigger().elect().await;
             }
@@ -106,17 +106,17 @@ impl Candidacy {
         }
     }
 
-    fn may_campaign(&self, seen: &Metrics) -> bool {
-        let votes = seen.membership_config.voter_ids().any(|voter| voter == self.own);
+    fn may_campaign(&self, metrics: &Metrics) -> bool {
+        let votes = metrics.membership_config.voter_ids().any(|voter| voter == self.own);
         votes
-            && seen.state != ServerState::Leader
+            && metrics.state != ServerState::Leader
             && !self.log.disk().watermark().is_recovering()
             && !self.standing.abstains.load(Ordering::Relaxed)
     }
 
     /// Requests a pre-vote from every other voter, and returns whether a quorum granted it.
-    async fn run_pre_vote(&self, seen: &Metrics) -> bool {
-        let quorums = seen.membership_config.membership().get_joint_config();
+    async fn run_pre_vote(&self, metrics: &Metrics) -> bool {
+        let quorums = metrics.membership_config.membership().get_joint_config();
         let mut granted = BTreeSet::from([self.own]);
         if is_quorum(&granted, quorums) {
             return true;
@@ -130,11 +130,11 @@ impl Candidacy {
             }
         };
         let voters: BTreeSet<RaftId> = quorums.iter().flatten().copied().collect();
-        let others = seen.membership_config.nodes().filter(|(id, _)| **id != self.own);
-        let asked = others.filter(|(id, _)| voters.contains(*id));
-        let mut asked: FuturesUnordered<_> =
-            asked.map(|(id, peer)| self.request_pre_vote(*id, peer.id.clone(), last)).collect();
-        while let Some((id, grants)) = asked.next().await {
+        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != self.own);
+        let requests = others.filter(|(id, _)| voters.contains(*id));
+        let mut requests: FuturesUnordered<_> =
+            requests.map(|(id, peer)| self.request_pre_vote(*id, peer.id.clone(), last)).collect();
+        while let Some((id, grants)) = requests.next().await {
             if grants {
                 granted.insert(id);
             }
@@ -151,9 +151,9 @@ impl Candidacy {
         peer: NodeId,
         last: Option<LogId>,
     ) -> (RaftId, bool) {
-        let asked = self.peers.call(&peer, RaftRequest::PreVote(last));
-        let answer = tokio::time::timeout(self.timing.lease / 2, asked).await;
-        (id, matches!(answer, Ok(Ok(RaftReply::PreVote(true)))))
+        let request = self.peers.call(&peer, RaftRequest::PreVote(last));
+        let response = tokio::time::timeout(self.timing.lease / 2, request).await;
+        (id, matches!(response, Ok(Ok(RaftReply::PreVote(true)))))
     }
 }
 
@@ -191,7 +191,7 @@ impl RequestHandler {
         match &reply {
             RaftReply::Append(AppendEntriesResponse::HigherVote(_)) => {}
             RaftReply::Append(_) => self.standing.record_leader_contact(),
-            RaftReply::Snapshot(taken) if Some(taken.vote) == sender => {
+            RaftReply::Snapshot(response) if Some(response.vote) == sender => {
                 self.standing.record_leader_contact()
             }
             RaftReply::Vote(vote) if vote.vote_granted => self.standing.record_vote(),
@@ -206,14 +206,14 @@ impl RequestHandler {
         let Some(lease) = self.lease else { return false };
         let (state, acknowledged) = {
             let metrics = self.raft.metrics();
-            let seen = metrics.borrow();
-            (seen.state, seen.millis_since_quorum_ack.map(Duration::from_millis))
+            let current = metrics.borrow();
+            (current.state, current.millis_since_quorum_ack.map(Duration::from_millis))
         };
-        let led = match state {
+        let has_leader = match state {
             ServerState::Leader => acknowledged.is_some_and(|ago| ago <= lease),
-            _ => self.standing.last_leader_contact().is_some_and(|heard| heard.elapsed() <= lease),
+            _ => self.standing.last_leader_contact().is_some_and(|last_contact| last_contact.elapsed() <= lease),
         };
-        !led && self.log.last_log_id().is_ok_and(|own| candidates >= own)
+        !has_leader && self.log.last_log_id().is_ok_and(|local_last| candidates >= local_last)
     }
 }
 
@@ -225,7 +225,7 @@ fn is_quorum(granted: &BTreeSet<RaftId>, configurations: &[BTreeSet<RaftId>]) ->
 }
 
 impl CampaignTiming {
-    fn random_delay(&self, least: Duration) -> Duration {
-        rand::rng().random_range(least..=self.spread)
+    fn random_delay(&self, min: Duration) -> Duration {
+        rand::rng().random_range(min..=self.spread)
     }
 }

@@ -64,10 +64,10 @@ impl Profile {
     /// Returns the delays before an election. Returns `None` for a single voter, which uses
     /// openraft's own timer because there are no other candidates.
     pub(super) fn candidacy(self) -> Option<CampaignTiming> {
-        let (_, least, most) = self.timing_ms();
+        let (_, min, max) = self.timing_ms();
         let timing = CampaignTiming {
-            lease: Duration::from_millis(most),
-            spread: Duration::from_millis(most - least),
+            lease: Duration::from_millis(max),
+            spread: Duration::from_millis(max - min),
         };
         (self != Profile::SingleVoter).then_some(timing)
     }

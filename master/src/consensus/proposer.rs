@@ -68,11 +68,11 @@ impl Proposer {
         if bytes > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX });
         }
-        let room = self.space.check(command.disk_priority());
-        room.map_err(|error| ProposeError::Unavailable(error.to_string()))?;
-        let (answer, outcome) = oneshot::channel();
+        let space_check = self.space.check(command.disk_priority());
+        space_check.map_err(|error| ProposeError::Unavailable(error.to_string()))?;
+        let (reply, outcome) = oneshot::channel();
         self.queue
-            .send(QueuedProposal { command, requester, bytes, reply: answer })
+            .send(QueuedProposal { command, requester, bytes, reply })
             .await
             .map_err(|_| shut_down())?;
         outcome.await.map_err(|_| shut_down())?
@@ -91,9 +91,9 @@ impl Batcher {
                     None => return,
                 },
             };
-            let (commands, answers);
-            ((commands, answers), leftover) = self.gather(first);
-            self.commit(commands, answers).await;
+            let (commands, replies);
+            ((commands, replies), leftover) = self.gather(first);
+            self.commit(commands, replies).await;
         }
     }
 
@@ -104,34 +104,34 @@ impl Batcher {
         first: QueuedProposal,
     ) -> ((Vec<RequestedCommand>, Vec<ReplySender>), Option<QueuedProposal>) {
         let mut bytes = first.bytes;
-        let (mut commands, mut answers) =
+        let (mut commands, mut replies) =
             (vec![(first.command, first.requester)], vec![first.reply]);
         while commands.len() < BATCH_COMMANDS_MAX {
             let Ok(next) = self.queue.try_recv() else { break };
             if bytes + next.bytes > BATCH_BYTES_MAX {
-                return ((commands, answers), Some(next));
+                return ((commands, replies), Some(next));
             }
             bytes += next.bytes;
             commands.push((next.command, next.requester));
-            answers.push(next.reply);
+            replies.push(next.reply);
         }
-        ((commands, answers), None)
+        ((commands, replies), None)
     }
 
-    async fn commit(&self, commands: Vec<RequestedCommand>, answers: Vec<ReplySender>) {
+    async fn commit(&self, commands: Vec<RequestedCommand>, replies: Vec<ReplySender>) {
         match self.write(commands).await {
             Ok(response) => {
                 let index = response.log_id.index;
                 let Outcomes(outcomes) = response.data;
-                for (answer, outcome) in answers.into_iter().zip(outcomes) {
+                for (reply, outcome) in replies.into_iter().zip(outcomes) {
                     let outcome = outcome.map(|events| Committed { index, events });
                     // A caller that has stopped waiting can find the result in the store.
-                    let _ = answer.send(outcome.map_err(ProposeError::Rejected));
+                    let _ = reply.send(outcome.map_err(ProposeError::Rejected));
                 }
             }
             Err(failure) => {
-                for answer in answers {
-                    let _ = answer.send(Err(failure.to_error()));
+                for reply in replies {
+                    let _ = reply.send(Err(failure.to_error()));
                 }
             }
         }

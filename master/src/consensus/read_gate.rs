@@ -35,14 +35,14 @@ impl HeartbeatRounds {
     {
         let arrived = self.sequence.fetch_add(1, Ordering::SeqCst);
         let mut last = self.last.lock().await;
-        if let Some((begun, found)) = &*last
-            && *begun > arrived
+        if let Some((started_at, found)) = &*last
+            && *started_at > arrived
         {
             return found.clone();
         }
-        let begun = self.sequence.fetch_add(1, Ordering::SeqCst);
+        let started_at = self.sequence.fetch_add(1, Ordering::SeqCst);
         let found = round().await;
-        *last = Some((begun, found.clone()));
+        *last = Some((started_at, found.clone()));
         found
     }
 }
@@ -66,9 +66,9 @@ impl ReadGate for Consensus {
 /// heartbeats are needed.
 fn is_only_voter(raft: &Raft, id: RaftId) -> bool {
     let metrics = raft.metrics();
-    let seen = metrics.borrow();
-    let mut voters = seen.membership_config.voter_ids();
-    seen.state == ServerState::Leader && voters.all(|voter| voter == id)
+    let current = metrics.borrow();
+    let mut voters = current.membership_config.voter_ids();
+    current.state == ServerState::Leader && voters.all(|voter| voter == id)
 }
 
 async fn confirm_leadership(raft: Raft) -> Result<(), ReadError> {
@@ -92,12 +92,12 @@ mod tests {
     #[tokio::test]
     async fn readers_that_wait_together_share_a_round_that_began_after_them() {
         let rounds = Arc::new(HeartbeatRounds::default());
-        let (begun, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+        let (started, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
         let read = || {
-            let (rounds, begun, gate) = (rounds.clone(), begun.clone(), gate.clone());
+            let (rounds, started, gate) = (rounds.clone(), started.clone(), gate.clone());
             tokio::spawn(async move {
                 let round = || async {
-                    begun.fetch_add(1, Ordering::SeqCst);
+                    started.fetch_add(1, Ordering::SeqCst);
                     gate.acquire().await.unwrap().forget();
                     Ok(())
                 };
@@ -105,7 +105,7 @@ mod tests {
             })
         };
         let first = read();
-        while begun.load(Ordering::SeqCst) == 0 {
+        while started.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
         // These reads arrive during the first round, so its result is not valid for them.
@@ -113,14 +113,14 @@ mod tests {
         tokio::task::yield_now().await;
         gate.add_permits(1);
         first.await.unwrap().unwrap();
-        while begun.load(Ordering::SeqCst) == 1 {
+        while started.load(Ordering::SeqCst) == 1 {
             tokio::task::yield_now().await;
         }
         gate.add_permits(1);
         for read in join_all(later).await {
             read.unwrap().unwrap();
         }
-        assert_eq!(begun.load(Ordering::SeqCst), 2);
+        assert_eq!(started.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test]

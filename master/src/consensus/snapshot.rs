@@ -193,8 +193,8 @@ impl Snapshots {
             }
         }
         let meta = newest.as_ref().map(Contents::meta);
-        let kept = Mutex::new(RetainedSnapshots { newest: meta, files });
-        Ok((Self { dir: dir.to_path_buf(), retained: kept }, newest))
+        let retained = Mutex::new(RetainedSnapshots { newest: meta, files });
+        Ok((Self { dir: dir.to_path_buf(), retained }, newest))
     }
 
     /// Stores `bytes`, the encoded contents for `meta`, as the newest snapshot.
@@ -204,8 +204,8 @@ impl Snapshots {
         let index = meta.last_log_id.map_or(0, |id| id.index);
         // Hold the lock throughout, so that a local snapshot and a received snapshot are never
         // written concurrently.
-        let mut kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.files.last().is_some_and(|(newest, _)| *newest > index) {
+        let mut retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        if retained.files.last().is_some_and(|(newest, _)| *newest > index) {
             return Ok(());
         }
         let path = self.dir.join(format!("{index:0INDEX_DIGITS$}{SUFFIX}"));
@@ -215,11 +215,11 @@ impl Snapshots {
         file.sync_all().map_err(file_error("sync", &unfinished))?;
         fs::rename(&unfinished, &path).map_err(file_error("rename the snapshot to", &path))?;
         sync_dir(&self.dir).map_err(file_error("sync", &self.dir))?;
-        kept.files.retain(|(i, _)| *i < index);
-        kept.files.push((index, path));
-        kept.newest = Some(meta.clone());
-        while kept.files.len() > SNAPSHOTS_RETAINED {
-            let (_, old) = kept.files.remove(0);
+        retained.files.retain(|(i, _)| *i < index);
+        retained.files.push((index, path));
+        retained.newest = Some(meta.clone());
+        while retained.files.len() > SNAPSHOTS_RETAINED {
+            let (_, old) = retained.files.remove(0);
             fs::remove_file(&old).map_err(file_error("remove", &old))?;
         }
         Ok(())
@@ -227,14 +227,14 @@ impl Snapshots {
 
     /// Returns the metadata and path of the newest snapshot.
     pub fn newest(&self) -> Option<(SnapshotMeta, PathBuf)> {
-        let kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
-        Some((kept.newest.clone()?, kept.files.last()?.1.clone()))
+        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        Some((retained.newest.clone()?, retained.files.last()?.1.clone()))
     }
 
     /// Returns the index that every retained snapshot covers, once there are enough snapshots.
     pub fn purgeable(&self) -> Option<u64> {
-        let kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
-        (kept.files.len() == SNAPSHOTS_RETAINED).then(|| kept.files[0].0)
+        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        (retained.files.len() == SNAPSHOTS_RETAINED).then(|| retained.files[0].0)
     }
 
     /// Creates the file for an incoming snapshot.

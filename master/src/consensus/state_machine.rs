@@ -98,7 +98,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for entry in entries {
             let batch = match entry.payload {
                 EntryPayload::Normal(batch) => batch,
@@ -109,10 +109,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     Batch::default()
                 }
             };
-            answers.push(self.apply_batch(entry.log_id.index, batch));
+            responses.push(self.apply_batch(entry.log_id.index, batch));
             self.position().last_applied = Some(entry.log_id);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {

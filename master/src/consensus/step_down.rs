@@ -33,26 +33,26 @@ pub enum StepDownError {
 /// does not exist. That leader gets the lowest id that no member uses, so that real candidates of
 /// the term take precedence.
 pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownError> {
-    let seen = raft.metrics().borrow().clone();
-    if seen.state != ServerState::Leader {
+    let current = raft.metrics().borrow().clone();
+    if current.state != ServerState::Leader {
         return Err(StepDownError::NotLeader);
     }
-    let nobody = (0..).find(|free| seen.membership_config.nodes().all(|(node, _)| node != free));
-    let nobody = nobody.expect("a membership does not hold every number");
-    let word = AppendEntriesRequest {
-        vote: Vote::new_committed(seen.current_term + 1, nobody),
+    let unused_id = (0..).find(|free| current.membership_config.nodes().all(|(node, _)| node != free));
+    let unused_id = unused_id.expect("a membership does not hold every number");
+    let request = AppendEntriesRequest {
+        vote: Vote::new_committed(current.current_term + 1, unused_id),
         prev_log_id: None,
         entries: Vec::new(),
         leader_commit: None,
     };
-    raft.append_entries(word).await.map_err(|error| StepDownError::Refused(Box::new(error)))?;
+    raft.append_entries(request).await.map_err(|error| StepDownError::Refused(Box::new(error)))?;
     let mut metrics = raft.metrics();
     let down = metrics.wait_for(|now| now.state != ServerState::Leader);
     match tokio::time::timeout(STEP_DOWN_MAX, down).await {
         Ok(Ok(_)) => {}
         _ => return Err(StepDownError::StillLeader),
     }
-    let mut voters = seen.membership_config.voter_ids();
+    let mut voters = current.membership_config.voter_ids();
     if voters.all(|voter| voter == id) {
         // There is no other voter. Raft's own timer would start the election a few seconds later.
         raft.trigger().elect().await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;

@@ -89,7 +89,7 @@ fn start_empty(
         set_aside(&path, &aside.join(name)).map_err(io_error(&path))?;
     }
     #[cfg(feature = "simulation")]
-    super::simulated::fake_disk(&config.dir.join(LOG_DIR)).inspect(|platter| platter.erase());
+    super::simulated::fake_disk(&config.dir.join(LOG_DIR)).inspect(|disk| disk.erase());
     open_verified(config, apply, Some(lost))
 }
 
@@ -120,8 +120,8 @@ fn open_verified(
         None => (State::default(), Position::default()),
     };
     let store = Arc::new(Store::with_wall_clock(state, config.wall.clone()));
-    let machine = StateMachine::new(store.clone(), snapshots.clone(), apply, position);
-    Ok(Stores { disk, snapshots, store, machine })
+    let state_machine = StateMachine::new(store.clone(), snapshots.clone(), apply, position);
+    Ok(Stores { disk, snapshots, store, machine: state_machine })
 }
 
 pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> ConsensusError + use<> {

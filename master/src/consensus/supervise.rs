@@ -61,17 +61,17 @@ impl Supervisor {
         let mut metrics = self.raft.metrics();
         let mut memory = SupervisorState::default();
         loop {
-            let seen = metrics.borrow_and_update().clone();
-            if let Err(fatal) = &seen.running_state {
+            let current = metrics.borrow_and_update().clone();
+            if let Err(fatal) = &current.running_state {
                 self.stopped(Some(fatal));
                 return;
             }
-            let now = memory.leadership(&seen);
+            let now = memory.leadership(&current);
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
-            self.set_clock(&seen, &now);
+            self.set_clock(&current, &now);
             self.publish(now);
-            self.compact(&seen, &mut memory).await;
+            self.compact(&current, &mut memory).await;
             if metrics.changed().await.is_err() {
                 // Raft's final metrics contain the reason why it stopped. If there is no reason, it
                 // panicked.
@@ -85,25 +85,25 @@ impl Supervisor {
     /// Makes the cluster clock use this master's time or follow the leader's. Raft's leader state
     /// alone is not enough: a former leader briefly reports it after a restart, even if another
     /// master is the leader now.
-    fn set_clock(&self, seen: &Metrics, now: &Leadership) {
-        let known = self.leadership.borrow().clone();
-        if now.is_leader && !(known.is_leader && known.term == now.term) {
+    fn set_clock(&self, metrics: &Metrics, now: &Leadership) {
+        let previous = self.leadership.borrow().clone();
+        if now.is_leader && !(previous.is_leader && previous.term == now.term) {
             self.store.clock().become_leader();
-        } else if seen.state != ServerState::Leader
-            && seen.current_leader.is_some_and(|leader| leader != seen.id)
+        } else if metrics.state != ServerState::Leader
+            && metrics.current_leader.is_some_and(|leader| leader != metrics.id)
         {
             self.store.clock().follow(self.store.read(|state| state.now));
         }
     }
 
     fn publish(&self, now: Leadership) {
-        self.leadership.send_if_modified(|known| {
-            if *known == now {
+        self.leadership.send_if_modified(|current| {
+            if *current == now {
                 return false;
             }
             let leader = now.leader.as_ref().map(NodeId::as_str).unwrap_or_default();
             tracing::info!(term = now.term, leader, here = now.is_leader, "leadership changed");
-            *known = now;
+            *current = now;
             true
         });
     }
@@ -114,9 +114,9 @@ impl Supervisor {
             Some(fatal) => Some(fatal.to_string()),
             None => Some("raft panicked".to_string()),
         };
-        self.leadership.send_modify(|known| {
-            known.leader = None;
-            known.is_leader = false;
+        self.leadership.send_modify(|current| {
+            current.leader = None;
+            current.is_leader = false;
         });
         if let Some(reason) = reason {
             tracing::error!(reason, "raft stopped, this master must be restarted");
@@ -124,11 +124,11 @@ impl Supervisor {
         }
     }
 
-    async fn compact(&self, seen: &Metrics, memory: &mut SupervisorState) {
-        if self.snapshot_is_due(seen, memory) {
+    async fn compact(&self, metrics: &Metrics, memory: &mut SupervisorState) {
+        if self.snapshot_is_due(metrics, memory) {
             match self.space.check(DiskPriority::Adds) {
                 Ok(()) => {
-                    memory.snapshot_requested = seen.last_applied;
+                    memory.snapshot_requested = metrics.last_applied;
                     memory.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
                     // This only fails if raft has stopped, which the loop notices next.
                     let _ = self.raft.trigger().snapshot().await;
@@ -149,47 +149,47 @@ impl Supervisor {
         }
     }
 
-    fn snapshot_is_due(&self, seen: &Metrics, memory: &SupervisorState) -> bool {
-        let Some(applied) = seen.last_applied else { return false };
+    fn snapshot_is_due(&self, metrics: &Metrics, memory: &SupervisorState) -> bool {
+        let Some(applied) = metrics.last_applied else { return false };
         // A snapshot is in progress or has just been installed.
-        if memory.snapshot_requested > seen.snapshot || Some(applied) <= seen.snapshot {
+        if memory.snapshot_requested > metrics.snapshot || Some(applied) <= metrics.snapshot {
             return false;
         }
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
-        let entries = next(Some(applied)).saturating_sub(next(seen.snapshot));
+        let entries = next(Some(applied)).saturating_sub(next(metrics.snapshot));
         let bytes = self.appended_bytes.load(Ordering::Relaxed) - memory.bytes_before;
         entries >= self.snapshot_every || bytes >= LOG_BYTES_MAX
     }
 }
 
 impl SupervisorState {
-    fn leadership(&mut self, seen: &Metrics) -> Leadership {
-        let term = seen.current_term;
-        if has_lost_quorum(seen) {
+    fn leadership(&mut self, metrics: &Metrics) -> Leadership {
+        let term = metrics.current_term;
+        if has_lost_quorum(metrics) {
             return Leadership { term, leader: None, is_leader: false };
         }
-        let here = if seen.state == ServerState::Leader {
+        let is_leader = if metrics.state == ServerState::Leader {
             let target = match self.own_term {
-                Some((own, target)) if own == term => target,
-                _ => seen.last_log_index,
+                Some((recorded_term, target)) if recorded_term == term => target,
+                _ => metrics.last_log_index,
             };
             self.own_term = Some((term, target));
-            seen.last_applied.map(|id| id.index) >= target
+            metrics.last_applied.map(|id| id.index) >= target
         } else {
             self.own_term = None;
             false
         };
-        let leader = seen.current_leader.and_then(|id| {
-            seen.membership_config.nodes().find(|(n, _)| **n == id).map(|(_, peer)| peer.id.clone())
+        let leader = metrics.current_leader.and_then(|id| {
+            metrics.membership_config.nodes().find(|(n, _)| **n == id).map(|(_, peer)| peer.id.clone())
         });
-        Leadership { term, leader, is_leader: here }
+        Leadership { term, leader, is_leader }
     }
 }
 
 /// Returns whether Raft still reports this master as the leader although it has lost contact with a
 /// quorum.
-fn has_lost_quorum(seen: &Metrics) -> bool {
-    let silent = seen.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
-    let others = seen.membership_config.voter_ids().any(|voter| voter != seen.id);
-    seen.state == ServerState::Leader && silent && others
+fn has_lost_quorum(metrics: &Metrics) -> bool {
+    let silent = metrics.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
+    let others = metrics.membership_config.voter_ids().any(|voter| voter != metrics.id);
+    metrics.state == ServerState::Leader && silent && others
 }

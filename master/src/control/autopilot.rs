@@ -24,8 +24,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     loop {
         changes.mark_unchanged();
         let masters = masters(control);
-        let (seen, alone) = (observe_masters(control, &masters, since), masters.len() < 2);
-        if let Some(change) = autopilot::next_change(&control.own, &seen) {
+        let (observed, single_master) = (observe_masters(control, &masters, since), masters.len() < 2);
+        if let Some(change) = autopilot::next_change(&control.own, &observed) {
             let changed = tokio::select! {
                 () = stop.cancelled() => return,
                 changed = control.membership.change(change.clone()) => changed,
@@ -41,7 +41,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 }
             }
         }
-        let idle = alone && control.membership.members().len() < 2;
+        let idle = single_master && control.membership.members().len() < 2;
         let pause = super::sleep_or_never((!idle).then_some(POLL_INTERVAL));
         tokio::select! {
             () = stop.cancelled() => return,
@@ -70,13 +70,13 @@ fn observe_masters(
         control.membership.members().into_iter().map(|m| (m.id.clone(), m)).collect();
     let all: BTreeSet<&NodeId> = admitted.iter().chain(members.keys()).collect();
     let lost_logs = control.membership.lost_logs();
-    let seen = |id: &NodeId| {
+    let observe = |id: &NodeId| {
         let member = members.get(id);
         let silent = control.contacts.last_contact(id).unwrap_or(since).max(since).elapsed();
-        let near = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
+        let caught_up = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
         // Voters need the data key: a leader without it could neither admit nodes nor deliver
         // secrets to tasks.
-        let able = near && control.store.read(|state| state.holds_data_key(id));
+        let able = caught_up && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.own => Liveness::Ready,
             () if silent >= control.voter_grace => Liveness::Gone,
@@ -85,15 +85,15 @@ fn observe_masters(
             }
             () => Liveness::Unsure,
         };
-        let standing = member.map_or(RaftRole::NonMember, |m| m.raft_role);
+        let raft_role = member.map_or(RaftRole::NonMember, |m| m.raft_role);
         // A master that has lost its log is removed from Raft and then added again as a new member.
         let leaves = member.is_some() && lost_logs.contains(id);
         MasterStatus {
             id: id.clone(),
-            raft_role: standing,
+            raft_role: raft_role,
             liveness,
             admitted: admitted.contains(id) && !leaves,
         }
     };
-    all.into_iter().map(seen).collect()
+    all.into_iter().map(observe).collect()
 }

@@ -47,7 +47,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 let mut load = control.store.read(|state| load(state, now, app, &before, &present));
                 load.busy |= !wakes;
                 match metric {
-                    Ok(told) => load.metric = told,
+                    Ok(value) => load.metric = value,
                     Err(why) => {
                         load.complete = false;
                         unread.insert(app.clone(), why);
@@ -97,11 +97,11 @@ async fn evaluate(
         let locked = !state.locked_by([app]).is_empty() && !was_autoscaled(record);
         Some((record.app.version, record.app.instances, locked || has_manual_override(record, now)))
     });
-    let Some((version, instances, leave)) = looked else { return };
+    let Some((version, instances, skip)) = looked else { return };
     let next = past.next(policy, now, instances, load);
-    let Some(ScaleDecision { instances: wanted, reason }) = next.filter(|_| !leave) else { return };
-    tracing::info!(app_id = %app, from = instances, to = wanted, %reason, "autoscaling app");
-    let command = scale(app, version, wanted, reason);
+    let Some(ScaleDecision { instances: desired, reason }) = next.filter(|_| !skip) else { return };
+    tracing::info!(app_id = %app, from = instances, to = desired, %reason, "autoscaling app");
+    let command = scale(app, version, desired, reason);
     if let Err(error) = control.propose.propose(command).await {
         tracing::warn!(app_id = %app, %error, "failed to autoscale app");
     }

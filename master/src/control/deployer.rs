@@ -35,19 +35,19 @@ impl IdSource for RandomIds {
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let judges_from = Instant::now() + Duration::from_millis(NEW_LEADER_GRACE_MS);
-    let mut away = UnreachableSince::default();
+    let mut unreachable = UnreachableSince::default();
     loop {
         changes.mark_unchanged();
-        let look = reconcile(control, judges_from, &mut away);
-        if look.commands.is_empty() {
+        let pass = reconcile(control, judges_from, &mut unreachable);
+        if pass.commands.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
-                () = sleep_or_never(look.pause) => {}
+                () = sleep_or_never(pass.pause) => {}
             }
             continue;
         }
-        if let Err(error) = propose_all(control, look.commands).await {
+        if let Err(error) = propose_all(control, pass.commands).await {
             tracing::warn!(%error, "failed to commit deployment changes, will retry");
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -92,17 +92,17 @@ impl UnreachableSince {
 }
 
 /// Computes the commands that are due: first for deployments, then for apps outside any deployment.
-fn reconcile(control: &Control, judges_from: Instant, away: &mut UnreachableSince) -> DeployPass {
+fn reconcile(control: &Control, judges_from: Instant, unreachable: &mut UnreachableSince) -> DeployPass {
     let until_judging = judges_from.saturating_duration_since(Instant::now());
     control.store.read(|state| {
         // Use the clock, because a deadline may pass while no entry is applied.
         let now = control.store.now();
-        away.update(state);
+        unreachable.update(state);
         let looked = Instant::now();
-        let mut commands = deploy::unreachable_commands(state, now, &|id| away.leases_expired(id, looked));
+        let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, looked));
         for deployment in state.deployments.values() {
-            let judged = until_judging.is_zero();
-            let back = judged.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
+            let grace_elapsed = until_judging.is_zero();
+            let back = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
             match back.flatten() {
                 Some(back) => {
                     tracing::info!(deployment_id = %deployment.id, "deployment deadline exceeded, rolling back");
@@ -140,7 +140,7 @@ fn reconcile(control: &Control, judges_from: Instant, away: &mut UnreachableSinc
             .into_iter()
             .chain(proven)
             .chain(absence)
-            .chain(away.next_expiry(looked))
+            .chain(unreachable.next_expiry(looked))
             .chain(even)
             .min();
         DeployPass { commands, pause }
@@ -171,13 +171,13 @@ mod tests {
     #[test]
     fn a_lease_is_always_expired_or_awaited() {
         let (id, since) = (AgentId::new("n"), Instant::now());
-        let away = UnreachableSince(BTreeMap::from([(id.clone(), since)]));
+        let unreachable = UnreachableSince(BTreeMap::from([(id.clone(), since)]));
         let millisecond = Duration::from_millis(1);
-        let moments = [Duration::ZERO, LEASE_EXPIRY - millisecond, LEASE_EXPIRY, LEASE_EXPIRY * 2];
-        for (moment, over) in moments.into_iter().zip([false, false, true, true]) {
-            let now = since + moment;
-            assert_eq!(away.leases_expired(&id, now), over, "{moment:?}");
-            assert_eq!(away.next_expiry(now), (!over).then(|| LEASE_EXPIRY - moment));
+        let offsets = [Duration::ZERO, LEASE_EXPIRY - millisecond, LEASE_EXPIRY, LEASE_EXPIRY * 2];
+        for (offset, over) in offsets.into_iter().zip([false, false, true, true]) {
+            let now = since + offset;
+            assert_eq!(unreachable.leases_expired(&id, now), over, "{offset:?}");
+            assert_eq!(unreachable.next_expiry(now), (!over).then(|| LEASE_EXPIRY - offset));
         }
     }
 }

@@ -28,12 +28,12 @@ impl LoopDiagnostics {
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fresh: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
-        for refused in &placement.refused {
-            let earlier = entries.remove(&refused.app_id);
+        for unplaced in &placement.refused {
+            let earlier = entries.remove(&unplaced.app_id);
             fresh
-                .entry(refused.app_id.clone())
+                .entry(unplaced.app_id.clone())
                 .or_insert_with(|| earlier.unwrap_or_default())
-                .refuse(refused, offers, now);
+                .refuse(unplaced, offers, now);
         }
         *entries = fresh;
     }

@@ -20,15 +20,15 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         }
         changes.mark_unchanged();
         let (date, now) = (control.store.date(), control.store.now());
-        let look = control
+        let pass = control
             .store
             .read(|state| (!state.jobs.is_empty()).then(|| jobs::due(state, date, now)));
-        let pause = match look {
+        let pause = match pass {
             None => None,
-            Some(look) => {
+            Some(pass) => {
                 let mut failed = false;
-                let had = !look.commands.is_empty();
-                for command in look.commands {
+                let had = !pass.commands.is_empty();
+                for command in pass.commands {
                     if let Err(error) = control.propose.propose(command).await {
                         tracing::warn!(%error, "failed to start or stop job runs, will retry");
                         failed = true;
@@ -39,7 +39,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     // More runs may be due.
                     continue;
                 }
-                let next = look.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));
+                let next = pass.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));
                 Some(match failed {
                     true => Duration::from_millis(RETRY_MS),
                     false => next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX),

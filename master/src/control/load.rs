@@ -21,15 +21,15 @@ pub(super) type AgentSample = (AgentId, Instant, Option<UsageReport>);
 /// Collects the counters of all connected agents.
 pub(super) async fn measure(control: &Control) -> Vec<AgentSample> {
     let agents = control.streams.connected();
-    let ask = async |agent: AgentId| {
-        let answer = async {
+    let query = async |agent: AgentId| {
+        let response = async {
             let opened = control.streams.open(&agent, StreamRequest::Measure).await;
             opened.ok()?.read_response::<UsageReport>().await.ok()
         };
-        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await.ok().flatten();
-        (agent, Instant::now(), answer)
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten();
+        (agent, Instant::now(), response)
     };
-    join_all(agents.into_iter().map(ask)).await
+    join_all(agents.into_iter().map(query)).await
 }
 
 /// Computes an app's load between two measurements.
@@ -47,18 +47,18 @@ pub(super) fn load(
         .collect();
     let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     let was_asked = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
-    let wanted = || state.instances_of(app).filter(|one| one.goal == Goal::Running);
+    let desired = || state.instances_of(app).filter(|candidate| candidate.goal == Goal::Running);
     let complete =
-        wanted().filter_map(|one| one.task.as_ref()).all(|task| was_asked(&task.agent_id));
-    let mut started = wanted().filter_map(|one| state.app_of(one).zip(one.task.as_ref()));
+        desired().filter_map(|candidate| candidate.task.as_ref()).all(|task| was_asked(&task.agent_id));
+    let mut started = desired().filter_map(|candidate| state.app_of(candidate).zip(candidate.task.as_ref()));
     let busy = !started.any(|(app, task)| app.is_ready(task));
     let mut load = Load { running, complete, busy, ..Load::default() };
     let (mut requests, mut waited_ms) = (0.0, 0.0);
     let (mut settled, mut fresh) = (Vec::new(), Vec::new());
     let mut memory = 0;
-    for (agent, at, told) in present {
+    for (agent, at, report) in present {
         let earlier = before.iter().find(|(id, ..)| id == agent);
-        let (Some(now), Some((_, since, Some(then)))) = (told, earlier) else {
+        let (Some(now), Some((_, since, Some(then)))) = (report, earlier) else {
             load.complete = false;
             continue;
         };
@@ -67,17 +67,17 @@ pub(super) fn load(
         let traffic = |of: &UsageReport| of.traffic.get(app).cloned();
         let (new, old) = (traffic(now).unwrap_or_default(), traffic(then).unwrap_or(none));
         load.busy |= new.open > 0 || new.begun != old.begun;
-        let (answered, ms) =
+        let (responses, ms) =
             (new.requests.checked_sub(old.requests), new.total_ms.checked_sub(old.total_ms));
-        let (Some(answered), Some(ms)) = (answered, ms) else {
+        let (Some(responses), Some(ms)) = (responses, ms) else {
             // The agent's gateway restarted, which reset its counters.
             load.complete = false;
             continue;
         };
-        load.rate += answered as f64 / seconds;
+        load.rate += responses as f64 / seconds;
         let under_way = |total: u64| total.saturating_sub(old.under_way_ms.unwrap_or(0));
         load.concurrency += new.under_way_ms.map_or(ms, under_way) as f64 / 1000.0 / seconds;
-        requests += answered as f64;
+        requests += responses as f64;
         waited_ms += ms as f64;
         for task in now.tasks.iter().filter(|task| task.app == *app) {
             memory += task.memory_bytes;
@@ -93,11 +93,11 @@ pub(super) fn load(
     // Cap the CPU usage of new tasks at the average of the others.
     let usual = settled.iter().sum::<f64>() / settled.len().max(1) as f64;
     let used =
-        settled.iter().chain(fresh.iter().map(|own| if *own > usual { &usual } else { own }));
+        settled.iter().chain(fresh.iter().map(|sample| if *sample > usual { &usual } else { sample }));
     if let Some(record) = state.apps.get(app) {
-        let given = record.app.resources;
-        load.cpu_percent = percent(used.sum(), given.cpus_milli);
-        load.memory_percent = percent(memory as f64, given.mem_bytes);
+        let allocated = record.app.resources;
+        load.cpu_percent = percent(used.sum(), allocated.cpus_milli);
+        load.memory_percent = percent(memory as f64, allocated.mem_bytes);
     }
     if requests > 0.0 {
         load.latency_ms = waited_ms / requests;
@@ -105,8 +105,8 @@ pub(super) fn load(
     load
 }
 
-fn percent(used: f64, given: u64) -> f64 {
-    if given == 0 { 0.0 } else { used * 100.0 / given as f64 }
+fn percent(used: f64, allocated: u64) -> f64 {
+    if allocated == 0 { 0.0 } else { used * 100.0 / allocated as f64 }
 }
 
 #[cfg(test)]
@@ -127,14 +127,14 @@ mod tests {
         instance.task = Some(Task { state: stage, started_at: Some(Time(0)), ..task });
         state.apps.insert(app.clone(), record);
         state.instances.insert(id, instance);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let after = |ms: u64| {
             let used =
                 TaskUsage { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
             let waiting = AppTraffic { under_way_ms: Some(8 * ms), ..AppTraffic::default() };
             let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
             let measured = UsageReport { tasks, traffic, ..UsageReport::default() };
-            [(AgentId::new(agent), began + Duration::from_millis(ms), Some(measured))]
+            [(AgentId::new(agent), started_at + Duration::from_millis(ms), Some(measured))]
         };
         load(&state, now, &app, &after(1000), &after(2000))
     }

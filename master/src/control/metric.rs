@@ -48,16 +48,16 @@ pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Res
             })
             .collect()
     });
-    let ask = async |url: Result<String, String>| {
+    let scrape = async |url: Result<String, String>| {
         let url = url?;
-        let told = get(&url).await.and_then(|text| value(&text, &metric.name));
-        told.map_err(|why| format!("{url}: {why}"))
+        let sample = get(&url).await.and_then(|text| value(&text, &metric.name));
+        sample.map_err(|why| format!("{url}: {why}"))
     };
-    let told: Vec<f64> =
-        join_all(urls.into_iter().map(ask)).await.into_iter().collect::<Result<_, _>>()?;
+    let sample: Vec<f64> =
+        join_all(urls.into_iter().map(scrape)).await.into_iter().collect::<Result<_, _>>()?;
     Ok(match metric.shared {
-        true => told.into_iter().fold(0.0, f64::max),
-        false => told.into_iter().sum(),
+        true => sample.into_iter().fold(0.0, f64::max),
+        false => sample.into_iter().sum(),
     })
 }
 
@@ -68,9 +68,9 @@ async fn get(url: &str) -> Result<String, String> {
         None => "no response".into(),
     };
     let client = CLIENT.as_ref().ok_or("no HTTP client")?;
-    let answer = client.get(url).send().await.and_then(Response::error_for_status);
-    let (mut answer, mut text) = (answer.map_err(why)?, Vec::new());
-    while let Some(chunk) = answer.chunk().await.map_err(why)? {
+    let response = client.get(url).send().await.and_then(Response::error_for_status);
+    let (mut response, mut text) = (response.map_err(why)?, Vec::new());
+    while let Some(chunk) = response.chunk().await.map_err(why)? {
         text.extend_from_slice(&chunk);
         if text.len() > BYTES_MAX {
             return Err(format!("response exceeds {} MiB", BYTES_MAX >> 20));
@@ -90,9 +90,9 @@ fn value(text: &str, name: &str) -> Result<f64, String> {
         };
         Some(rest.split_whitespace().next().unwrap_or_default())
     });
-    let amount = |told: &str| match told.parse::<f64>() {
+    let amount = |raw: &str| match raw.parse::<f64>() {
         Ok(number) if number.is_finite() && number >= 0.0 => Ok(number),
-        _ => Err(format!("{name} is {told:?}, expected a non-negative number")),
+        _ => Err(format!("{name} is {raw:?}, expected a non-negative number")),
     };
     let amounts = series.map(amount).collect::<Result<Vec<f64>, String>>()?;
     match amounts.is_empty() {

@@ -21,20 +21,20 @@ const REJECTED_RETRY_MS: u64 = 50;
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let mut offers = control.offers.watch();
-    let mut turn = 0u64;
+    let mut round = 0u64;
     loop {
         changes.mark_unchanged();
         offers.mark_unchanged();
-        turn += 1;
-        let look = schedule(control, turn);
-        if let Some(pause) = assign(control, look.placement.decisions, &look.needs).await {
+        round += 1;
+        let pass = schedule(control, round);
+        if let Some(pause) = assign(control, pass.placement.decisions, &pass.needs).await {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
             }
             continue;
         }
-        let pause = look.next_ms.map(Duration::from_millis);
+        let pause = pass.next_ms.map(Duration::from_millis);
         tokio::select! {
             () = stop.cancelled() => return,
             changed = changes.changed() => if changed.is_err() { return },
@@ -51,7 +51,7 @@ struct SchedulePass {
     next_ms: Option<u64>,
 }
 
-fn schedule(control: &Control, turn: u64) -> SchedulePass {
+fn schedule(control: &Control, round: u64) -> SchedulePass {
     let offers = control.offers.current();
     control.store.read(|state| {
         // Use the clock, because a launch delay may end while no entry is applied.
@@ -60,15 +60,15 @@ fn schedule(control: &Control, turn: u64) -> SchedulePass {
         let offers =
             scheduler::without_reserved(state, scheduler::of_reachable_agents(state, offers));
         let offers = scheduler::enrich_offers(state, offers, &demands);
-        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: turn });
+        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: round });
         let needs = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
         control.diagnostics.record_placement(&placement, &offers, now);
         let delayed = state.next_wake(now).map(|at| at.since_ms(now).max(1));
-        let refused = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
-        let next_ms = match (delayed, refused) {
+        let retry_ms = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
+        let next_ms = match (delayed, retry_ms) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         };
@@ -89,11 +89,11 @@ async fn assign(
     let retry = Some(Duration::from_millis(RETRY_MS));
     match control.propose.propose(Command::Assign { assignments: decisions.clone() }).await {
         Ok(committed) => {
-            let mut refused = false;
+            let mut rejected = false;
             for event in &committed.events {
                 if let Event::AssignmentRefused { instance_id, reason, .. } = event {
                     tracing::debug!(%instance_id, ?reason, "stale placement rejected");
-                    refused = true;
+                    rejected = true;
                 }
             }
             for placed in decisions {
@@ -102,7 +102,7 @@ async fn assign(
                 let pending = Pending { index: committed.index, resources, ports, devices };
                 control.offers.record_placement(&placed.agent_id, pending);
             }
-            refused.then_some(Duration::from_millis(REJECTED_RETRY_MS))
+            rejected.then_some(Duration::from_millis(REJECTED_RETRY_MS))
         }
         Err(error) => {
             tracing::warn!(%error, "failed to commit placements, will retry");

@@ -28,7 +28,7 @@ impl AgentLink {
         match self {
             AgentLink::Link(connection) => connection.close(code.into(), reason.as_bytes()),
             #[cfg(feature = "simulation")]
-            AgentLink::Memory { ended, .. } => ended.cancel(),
+            AgentLink::Memory { ended: closed, .. } => closed.cancel(),
         }
     }
 
@@ -37,8 +37,8 @@ impl AgentLink {
         match self {
             AgentLink::Link(connection) => connection.closed().await.into(),
             #[cfg(feature = "simulation")]
-            AgentLink::Memory { ended, .. } => {
-                ended.cancelled().await;
+            AgentLink::Memory { ended: closed, .. } => {
+                closed.cancelled().await;
                 ConnectionError::LocallyClosed.into()
             }
         }

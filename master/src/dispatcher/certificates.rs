@@ -85,8 +85,8 @@ impl Sources {
             }
         }
         let version = |name: &str| state.secrets.get(name).map(|secret| secret.version);
-        let of_host = |(host, own): (&String, &Option<String>)| match own {
-            Some(own) => version(own),
+        let of_host = |(host, secret_name): (&String, &Option<String>)| match secret_name {
+            Some(secret_name) => version(secret_name),
             None => version(&acme_certificate_secret(host)),
         };
         let mut versions: Vec<Option<u64>> = hosts.iter().map(of_host).collect();
@@ -109,41 +109,41 @@ impl Certificates {
         dispatcher: &Dispatcher,
         table: &ServiceTable,
     ) -> Arc<BTreeMap<String, Secret>> {
-        let mut known = self.cache.lock().await;
+        let mut cache = self.cache.lock().await;
         let sources = dispatcher.store.read(|state| Sources::of(table, state));
-        if sources == known.sources {
-            return known.current.clone();
+        if sources == cache.sources {
+            return cache.current.clone();
         }
-        let (mut present, mut whole) = (BTreeMap::new(), true);
+        let (mut present, mut complete) = (BTreeMap::new(), true);
         for (host, secret) in &sources.hosts {
-            match known.certificate(dispatcher, host, secret.as_deref()).await {
+            match cache.certificate(dispatcher, host, secret.as_deref()).await {
                 Ok(certificate) => _ = present.insert(host.clone(), certificate),
                 Err(error) => {
                     tracing::warn!(host, %error, "no HTTPS certificate for host");
-                    whole = false;
+                    complete = false;
                 }
             }
         }
         if !sources.nodes.is_empty() {
-            match known.issue(dispatcher, API_HOST, &sources.nodes).await {
-                Ok(one) => _ = present.insert(API_HOST.into(), (Origin::Cluster, one)),
+            match cache.issue(dispatcher, API_HOST, &sources.nodes).await {
+                Ok(cert) => _ = present.insert(API_HOST.into(), (Origin::Cluster, cert)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to issue HTTPS certificate for the agent API");
-                    whole = false;
+                    complete = false;
                 }
             }
         }
-        known.issued.retain(|host, _| host == API_HOST || sources.hosts.contains_key(host));
+        cache.issued.retain(|host, _| host == API_HOST || sources.hosts.contains_key(host));
         // Read the sources again, because the CA may have just been created. Missing certificates
         // are retried at the next state change.
-        known.sources = match whole {
+        cache.sources = match complete {
             true => dispatcher.store.read(|state| Sources::of(table, state)),
             false => Sources::default(),
         };
-        known.current =
-            Arc::new(present.iter().map(|(host, (_, one))| (host.clone(), one.clone())).collect());
+        cache.current =
+            Arc::new(present.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect());
         self.current.send_replace(present.into());
-        known.current.clone()
+        cache.current.clone()
     }
 }
 
@@ -190,20 +190,20 @@ impl CertificateCache {
         host: &str,
         names: &[String],
     ) -> Result<Secret, CertificateError> {
-        let (version, authority) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
+        let (version, ca) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
         let now_ms = dispatcher.store.now().0;
-        let fresh = |one: &&Issued| {
-            one.authority == version
-                && one.names == names
-                && now_ms.saturating_sub(one.at_ms) < RENEW_AFTER_MS
+        let fresh = |entry: &&Issued| {
+            entry.authority == version
+                && entry.names == names
+                && now_ms.saturating_sub(entry.at_ms) < RENEW_AFTER_MS
         };
         if let Some(issued) = self.issued.get(host).filter(fresh) {
             return Ok(issued.certificate.clone());
         }
         let seconds = i64::try_from(now_ms / 1000).unwrap_or_default();
         let certificate = match host {
-            API_HOST => authority.issue_for_api(names, seconds)?,
-            _ => authority.issue(names, seconds)?,
+            API_HOST => ca.issue_for_api(names, seconds)?,
+            _ => ca.issue(names, seconds)?,
         };
         let issued = Issued {
             authority: version,

@@ -9,17 +9,17 @@ use std::net::SocketAddr;
 /// use.
 pub(super) fn of(
     dispatcher: &Dispatcher,
-    asking: &AgentId,
+    requester: &AgentId,
     reference: &str,
     digest: Option<&str>,
 ) -> Vec<NodeObservation> {
-    let agents = dispatcher.holders.of(reference, digest, asking);
+    let agents = dispatcher.holders.of(reference, digest, requester);
     let seen_at = |agent_id: &AgentId| {
         let sessions = dispatcher.sessions();
         let connection = sessions.get(agent_id).and_then(|session| session.link.connection());
         connection.map(|connection| canonical(connection.remote_address()))
     };
-    let near = seen_at(asking).is_some_and(|address| address.ip().is_loopback());
+    let requester_is_local = seen_at(requester).is_some_and(|address| address.ip().is_loopback());
     let located: Vec<(NodeId, SocketAddr)> = agents
         .iter()
         .filter_map(|agent_id| Some((NodeId::new(agent_id.as_str()), seen_at(agent_id)?)))
@@ -28,7 +28,7 @@ pub(super) fn of(
         let holder = |(node_id, address): (NodeId, SocketAddr)| {
             let role = state.nodes.get(&node_id)?.role;
             // This host's loopback address is useless on another host.
-            let useful = near || !address.ip().is_loopback();
+            let useful = requester_is_local || !address.ip().is_loopback();
             let addresses = useful.then_some(address).into_iter().collect();
             Some(NodeObservation { node_id, role, addresses })
         };

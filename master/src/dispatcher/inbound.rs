@@ -20,13 +20,13 @@ pub(super) async fn listen(
     agent_id: &AgentId,
     receive: impl AsyncRead + Unpin,
     outbox: mpsc::Sender<Outbound>,
-    asks: mpsc::Sender<u64>,
+    lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let (ahead, frames) = mpsc::channel(FRAMES_AHEAD_MAX);
-    let following = process_frames(dispatcher, agent_id, frames, outbox, asks);
+    let following = process_frames(dispatcher, agent_id, frames, outbox, lease_requests);
     tokio::pin!(following);
     tokio::select! {
-        ended = &mut following => return ended,
+        result = &mut following => return result,
         read = read_ahead(receive, ahead) => read?,
     }
     following.await
@@ -36,8 +36,8 @@ async fn read_ahead(
     mut receive: impl AsyncRead + Unpin,
     ahead: mpsc::Sender<ToMaster>,
 ) -> Result<(), DispatchError> {
-    while let Some(said) = frame::read_frame(&mut receive).await? {
-        if ahead.send(said).await.is_err() {
+    while let Some(message) = frame::read_frame(&mut receive).await? {
+        if ahead.send(message).await.is_err() {
             break;
         }
     }
@@ -49,12 +49,12 @@ async fn process_frames(
     agent_id: &AgentId,
     mut frames: mpsc::Receiver<ToMaster>,
     outbox: mpsc::Sender<Outbound>,
-    asks: mpsc::Sender<u64>,
+    lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
-    let mut said = Vec::new();
-    while frames.recv_many(&mut said, FRAMES_AHEAD_MAX).await > 0 {
-        for frame in merged(said.drain(..)) {
-            if let Some(reply) = handle_frame(dispatcher, agent_id, frame, &asks).await?
+    let mut batch = Vec::new();
+    while frames.recv_many(&mut batch, FRAMES_AHEAD_MAX).await > 0 {
+        for frame in merged(batch.drain(..)) {
+            if let Some(reply) = handle_frame(dispatcher, agent_id, frame, &lease_requests).await?
                 && outbox.send(reply).await.is_err()
             {
                 return Ok(());
@@ -66,9 +66,9 @@ async fn process_frames(
 
 /// Merges all statuses into one frame and puts it first, because an offer depends on the statuses
 /// sent before it.
-fn merged(said: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
+fn merged(batch: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
     let (mut statuses, mut frames) = (Vec::new(), Vec::new());
-    for frame in said {
+    for frame in batch {
         match frame {
             ToMaster::Statuses(more) => statuses.extend(more),
             other => frames.push(other),
@@ -84,17 +84,17 @@ fn merged(said: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
 async fn handle_frame(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
-    said: ToMaster,
-    asks: &mpsc::Sender<u64>,
+    message: ToMaster,
+    lease_requests: &mpsc::Sender<u64>,
 ) -> Result<Option<Outbound>, DispatchError> {
-    match said {
+    match message {
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
         ToMaster::Offer(offer) if offer.agent_id == *agent_id => dispatcher.offers.put(offer),
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
         ToMaster::Serves(number) => dispatcher.applied_tables.send_modify(|followed| {
-            followed.entry(agent_id.clone()).and_modify(|known| *known = number);
+            followed.entry(agent_id.clone()).and_modify(|current| *current = number);
         }),
         ToMaster::Statuses(statuses) => {
             let key =
@@ -110,7 +110,7 @@ async fn handle_frame(
         }
         ToMaster::Renew { asked_ms } => {
             // If the queue is full, the pending request has the same effect.
-            let _ = asks.try_send(asked_ms);
+            let _ = lease_requests.try_send(asked_ms);
         }
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
         ToMaster::WhoHolds { inquiry, reference, digest } => {
@@ -147,13 +147,13 @@ mod tests {
 
     #[test]
     fn statuses_go_before_the_other_frames_and_keep_their_order() {
-        let said = [
+        let batch = [
             ToMaster::Statuses(vec![status(1), status(2)]),
             ToMaster::Serves(7),
             ToMaster::Statuses(vec![status(3)]),
             ToMaster::Resync,
         ];
-        let frames = merged(said.into_iter());
+        let frames = merged(batch.into_iter());
         let all = ToMaster::Statuses(vec![status(1), status(2), status(3)]);
         assert_eq!(frames, [all, ToMaster::Serves(7), ToMaster::Resync]);
     }

@@ -35,15 +35,15 @@ impl Prover {
     /// Returns whether this master is the leader, according to a confirmation that started after
     /// this call.
     pub(super) async fn prove(&self) -> bool {
-        let asked = self.begun.load(Ordering::SeqCst);
+        let requested_at = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
-        if last.number > asked {
+        if last.number > requested_at {
             return last.is_leader;
         }
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let leads = self.proof.prove().await;
-        *last = ProofResult { number, is_leader: leads };
-        leads
+        let is_leader = self.proof.prove().await;
+        *last = ProofResult { number, is_leader };
+        is_leader
     }
 }
 
@@ -51,14 +51,14 @@ impl Prover {
 pub(super) async fn grant(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
-    mut asked: mpsc::Receiver<u64>,
+    mut requests: mpsc::Receiver<u64>,
     outbox: mpsc::Sender<Outbound>,
 ) {
-    while let Some(asked_ms) = asked.recv().await {
+    while let Some(asked_ms) = requests.recv().await {
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
-        let here = || dispatcher.store.read(|state| !state.away.contains_key(agent_id));
-        if dispatcher.prover.prove().await && here() {
+        let is_reachable = || dispatcher.store.read(|state| !state.away.contains_key(agent_id));
+        if dispatcher.prover.prove().await && is_reachable() {
             let lease = Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms: LEASE_MS });
             if outbox.send(lease).await.is_err() {
                 return;
@@ -105,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_confirmed_leader_grants_leases_to_reachable_agents() {
         let agent_id = AgentId::new("n1");
-        for (leads, is_away, granted) in
+        for (is_leader, is_away, granted) in
             [(true, false, true), (false, false, false), (true, true, false)]
         {
             let mut state = State::default();
@@ -115,7 +115,7 @@ mod tests {
             let store = Arc::new(Store::new(state));
             let key = NodeKey::generate().expect("a key");
             let vault = Arc::new(Vault::new(&key, store.clone(), Arc::new(Nothing)));
-            let (offers, sure) = (Arc::new(OfferBook::default()), Arc::new(Sure(leads)));
+            let (offers, sure) = (Arc::new(OfferBook::default()), Arc::new(Sure(is_leader)));
             let leadership = watch::Sender::new(Leadership::default()).subscribe();
             let dispatcher = Dispatcher::new(
                 store,
@@ -126,10 +126,10 @@ mod tests {
                 leadership,
                 Arc::default(),
             );
-            let (asks, asked) = mpsc::channel(1);
+            let (requests_tx, requests_rx) = mpsc::channel(1);
             let (outbox, mut inbox) = mpsc::channel(1);
-            asks.send(7).await.expect("taken");
-            let granting = grant(&dispatcher, &agent_id, asked, outbox);
+            requests_tx.send(7).await.expect("taken");
+            let granting = grant(&dispatcher, &agent_id, requests_rx, outbox);
             assert!(granting.now_or_never().is_none(), "it ends with the session");
             let lease = match inbox.try_recv() {
                 Ok(Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms })) => {
@@ -137,7 +137,7 @@ mod tests {
                 }
                 _ => None,
             };
-            assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{leads} {is_away}");
+            assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{is_leader} {is_away}");
         }
     }
 
@@ -160,16 +160,16 @@ mod tests {
     async fn a_proof_only_covers_earlier_requests() {
         let counted = Arc::new(Counted { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
         let prover = Arc::new(Prover::new(counted.clone()));
-        let ask = || {
+        let request_proof = || {
             let prover = prover.clone();
             tokio::spawn(async move { prover.prove().await })
         };
-        let first = ask();
+        let first = request_proof();
         while counted.proofs.load(Ordering::SeqCst) < 1 {
             tokio::task::yield_now().await;
         }
         // These requests arrive during the first confirmation, so its result is not valid for them.
-        let others: Vec<_> = (0..10).map(|_| ask()).collect();
+        let others: Vec<_> = (0..10).map(|_| request_proof()).collect();
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }

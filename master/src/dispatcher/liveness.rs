@@ -79,9 +79,9 @@ impl Dispatcher {
                 retry = Some(now + RETRY_DELAY);
             }
             for agent_id in suspects(&mut watched, now) {
-                let own = self.clone();
+                let dispatcher = self.clone();
                 inquiries.spawn(async move {
-                    let verdict = own.probe_agent(&agent_id).await;
+                    let verdict = dispatcher.probe_agent(&agent_id).await;
                     (agent_id, verdict)
                 });
             }
@@ -99,7 +99,7 @@ impl Dispatcher {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = sessions.changed() => if changed.is_err() { return },
-                Some(ended) = inquiries.join_next() => if let Ok((agent_id, verdict)) = ended {
+                Some(finished) = inquiries.join_next() => if let Ok((agent_id, verdict)) = finished {
                     self.handle_probe_result(&agent_id, verdict, &mut watched, &mut missed).await;
                 },
                 () = pause => {}
@@ -109,13 +109,13 @@ impl Dispatcher {
 
     /// Updates the last contact and session status of every agent that is not already unreachable.
     fn poll_sessions(&self, watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) {
-        let known: BTreeSet<AgentId> = self.store.read(|state| {
-            let here = state.agents.keys().filter(|id| !state.away.contains_key(*id));
-            here.cloned().collect()
+        let expected: BTreeSet<AgentId> = self.store.read(|state| {
+            let reachable = state.agents.keys().filter(|id| !state.away.contains_key(*id));
+            reachable.cloned().collect()
         });
-        watched.retain(|id, _| known.contains(id));
+        watched.retain(|id, _| expected.contains(id));
         let sessions = self.sessions();
-        for id in known {
+        for id in expected {
             let session = sessions.get(&id);
             let packets = session.map(super::Session::packets);
             let fresh = AgentLiveness {
@@ -162,7 +162,7 @@ impl Dispatcher {
         if silent < SUSPECT_AFTER || packets.is_some_and(|packets| packets != of.packets) {
             return;
         }
-        let gone = match verdict {
+        let is_down = match verdict {
             Reachability::Alive => {
                 of.next_probe_at = Some(Instant::now() + PROBE_TTL);
                 false
@@ -176,16 +176,16 @@ impl Dispatcher {
             }
         };
         if verdict != Reachability::Alive
-            && let Some(life) = self.incarnation(agent_id)
+            && let Some(incarnation) = self.incarnation(agent_id)
         {
-            missed.insert(agent_id.clone(), life);
+            missed.insert(agent_id.clone(), incarnation);
         }
         let now = self.store.now();
         let tolerance = self.store.read(|state| state.dropout_tolerance_ms(agent_id, now));
         let tolerance = Duration::from_millis(tolerance);
-        if gone && silent < tolerance {
+        if is_down && silent < tolerance {
             of.next_probe_at = Some(Instant::now() + (tolerance - silent).min(PROBE_TTL));
-        } else if gone {
+        } else if is_down {
             // Drop the session first, because an open session marks its agent as reachable.
             self.drop_session(agent_id);
             self.set_reachable(agent_id, false).await;
@@ -210,9 +210,9 @@ impl Dispatcher {
         (back, *missed) = std::mem::take(missed)
             .into_iter()
             .partition(|(id, _)| watched.get(id).is_some_and(is_back));
-        for (agent_id, life) in back {
+        for (agent_id, incarnation) in back {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
-            if recordable && self.incarnation(&agent_id) == Some(life) {
+            if recordable && self.incarnation(&agent_id) == Some(incarnation) {
                 let command = Command::RecordDropout { agent_id: agent_id.clone() };
                 match self.propose.propose(command).await {
                     Ok(_) => tracing::info!(%agent_id, "agent returned from a network dropout"),
@@ -228,8 +228,8 @@ impl Dispatcher {
     fn reconnected_agents(&self) -> Vec<AgentId> {
         let sessions = self.sessions();
         self.store.read(|state| {
-            let away = state.away.keys().filter(|id| sessions.contains_key(*id));
-            away.cloned().collect()
+            let unreachable = state.away.keys().filter(|id| sessions.contains_key(*id));
+            unreachable.cloned().collect()
         })
     }
 
@@ -266,9 +266,9 @@ fn due(
     timeout: Duration,
     now: Instant,
 ) -> Option<Instant> {
-    let moments =
+    let deadlines =
         |of: &AgentLiveness| Some([of.disconnected_at? + timeout, of.last_contact + SUSPECT_AFTER]);
-    watched.values().filter_map(moments).flatten().filter(|at| *at > now).min()
+    watched.values().filter_map(deadlines).flatten().filter(|at| *at > now).min()
 }
 
 /// Returns the agents that are due for a probe, and marks them as being probed.
@@ -289,9 +289,9 @@ fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec
 mod tests {
     use super::*;
 
-    fn watched(heard: Instant, absent: Option<Instant>) -> AgentLiveness {
+    fn watched(last_contact: Instant, absent: Option<Instant>) -> AgentLiveness {
         AgentLiveness {
-            last_contact: heard,
+            last_contact: last_contact,
             packets: 1,
             disconnected_at: absent,
             next_probe_at: None,

@@ -174,9 +174,9 @@ impl Dispatcher {
         self
     }
 
-    /// Probes silent agents over these links, as the master on node `own`.
-    pub fn with_links(mut self, links: Arc<Links>, own: NodeId) -> Self {
-        (self.links, self.own) = (Some(links), Some(own));
+    /// Probes silent agents over these links, as the master on node `local_id`.
+    pub fn with_links(mut self, links: Arc<Links>, local_id: NodeId) -> Self {
+        (self.links, self.own) = (Some(links), Some(local_id));
         self
     }
 
@@ -212,7 +212,7 @@ impl Dispatcher {
     }
 
     fn is_own(&self, agent_id: &AgentId) -> bool {
-        self.own.as_ref().is_some_and(|own| own.as_str() == agent_id.as_str())
+        self.own.as_ref().is_some_and(|local_id| local_id.as_str() == agent_id.as_str())
     }
 
     fn left(&self) -> MutexGuard<'_, BTreeSet<AgentId>> {
@@ -242,9 +242,9 @@ impl Dispatcher {
     }
 
     /// Closes an agent's session with the given reason.
-    pub fn close_session(&self, agent_id: &AgentId, dismissal: Dismissal) {
+    pub fn close_session(&self, agent_id: &AgentId, rejection: Dismissal) {
         if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.link.connection()) {
-            dismissal.close(link);
+            rejection.close(link);
         }
     }
 
@@ -275,11 +275,11 @@ impl Dispatcher {
         let line = AgentLink::Link(link.connection.clone());
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
         if !self.leadership.borrow().is_leader {
-            let told = tokio::time::timeout(
+            let sent = tokio::time::timeout(
                 REDIRECT_TIMEOUT,
                 self.redirect_to_leader(&link.connection, peer),
             );
-            if !matches!(told.await, Ok(Ok(()))) {
+            if !matches!(sent.await, Ok(Ok(()))) {
                 line.close(CLOSE_NOT_LEADER, "this master is not the leader");
             }
             return;
@@ -312,11 +312,11 @@ impl Dispatcher {
             }
         };
         let (number, dismissed) = self.add_session(&agent_id, &line);
-        let ended = session::run(self, &agent_id, &line, opened, dismissed).await;
+        let result = session::run(self, &agent_id, &line, opened, dismissed).await;
         if line.closed_by_peer() {
             self.left().insert(agent_id.clone());
         }
-        match ended {
+        match result {
             Ok(()) => tracing::info!(%agent_id, "agent disconnected"),
             // Treat this like a loss of leadership: the agent resends everything to the next
             // leader.
@@ -338,7 +338,7 @@ impl Dispatcher {
         self.store.read(|state| {
             // An agent that is already registered under this name keeps it, and the other agent
             // must be renamed.
-            if state.agents.get(&agent.id).is_some_and(|known| known.name == agent.name) {
+            if state.agents.get(&agent.id).is_some_and(|existing| existing.name == agent.name) {
                 return None;
             }
             let mut others = state.agents.values().filter(|other| other.name == agent.name);
@@ -416,8 +416,8 @@ impl Dispatcher {
     fn without_session(&self, id: &AgentId) -> Option<(&Arc<Links>, NodeId)> {
         let node_id = NodeId::new(id.as_str());
         let role = self.store.read(|state| state.nodes.get(&node_id).map(|node| node.role));
-        let answers = role == Some(NodeRole::Master) || self.own.as_ref() == Some(&node_id);
-        let links = self.links.as_ref().filter(|_| answers)?;
+        let serves_streams = role == Some(NodeRole::Master) || self.own.as_ref() == Some(&node_id);
+        let links = self.links.as_ref().filter(|_| serves_streams)?;
         Some((links, node_id))
     }
 }

@@ -26,12 +26,12 @@ pub(super) enum Reachability {
     Unconfirmed,
 }
 
-/// Combines this master's probe result (`own`) with the results from other nodes.
-pub(super) fn combine_probes(own: NodeProbeResult, neighbours: &[NodeProbeResult]) -> Reachability {
-    let lives = |seen: &NodeProbeResult| {
-        matches!(seen, NodeProbeResult::Here | NodeProbeResult::MachineOnly)
+/// Combines this master's probe result (`direct`) with the results from other nodes.
+pub(super) fn combine_probes(direct: NodeProbeResult, neighbours: &[NodeProbeResult]) -> Reachability {
+    let is_alive = |result: &NodeProbeResult| {
+        matches!(result, NodeProbeResult::Here | NodeProbeResult::MachineOnly)
     };
-    if lives(&own) || neighbours.iter().any(lives) {
+    if is_alive(&direct) || neighbours.iter().any(is_alive) {
         return Reachability::Alive;
     }
     match neighbours.contains(&NodeProbeResult::Silent) {
@@ -44,9 +44,9 @@ impl Dispatcher {
     /// Probes an agent from this node and from other nodes.
     pub(super) async fn probe_agent(&self, agent_id: &AgentId) -> Reachability {
         let node_id = NodeId::new(agent_id.as_str());
-        let seen = self.directory.observations().into_iter().find(|s| s.node_id == node_id);
-        let own = async {
-            let addresses = seen.as_ref().map(|s| s.addresses.clone()).unwrap_or_default();
+        let observed = self.directory.observations().into_iter().find(|s| s.node_id == node_id);
+        let direct = async {
+            let addresses = observed.as_ref().map(|s| s.addresses.clone()).unwrap_or_default();
             match &self.links {
                 Some(links) => probe(links.endpoint(), &node_id, &addresses).await,
                 None => NodeProbeResult::Unknown,
@@ -54,44 +54,44 @@ impl Dispatcher {
         };
         // The silent agent may be on this host, but the probing agents need addresses that work
         // from other hosts.
-        let told =
+        let target =
             self.directory.gossip(&NodeId::new("")).into_iter().find(|s| s.node_id == node_id);
-        let neighbours = match &told {
-            Some(sighting) => self.neighbours(agent_id, sighting),
+        let neighbours = match &target {
+            Some(observation) => self.neighbours(agent_id, observation),
             None => Vec::new(),
         };
-        let asked =
-            neighbours.into_iter().map(|neighbour| self.probe_via(neighbour, told.as_ref()));
-        let (own, neighbours) = tokio::join!(own, join_all(asked));
-        let verdict = combine_probes(own, &neighbours);
-        tracing::info!(%agent_id, ?own, ?neighbours, ?verdict, "probed unresponsive agent");
+        let probes =
+            neighbours.into_iter().map(|neighbour| self.probe_via(neighbour, target.as_ref()));
+        let (direct, neighbours) = tokio::join!(direct, join_all(probes));
+        let verdict = combine_probes(direct, &neighbours);
+        tracing::info!(%agent_id, ?direct, ?neighbours, ?verdict, "probed unresponsive agent");
         verdict
     }
 
     /// Returns connected agents on hosts other than the silent agent's and this one.
-    fn neighbours(&self, silent: &AgentId, sighting: &NodeObservation) -> Vec<AgentId> {
-        let elsewhere = |id: &AgentId| {
+    fn neighbours(&self, silent: &AgentId, observation: &NodeObservation) -> Vec<AgentId> {
+        let is_other_host = |id: &AgentId| {
             let node_id = NodeId::new(id.as_str());
-            let own = self.own.as_ref().is_some_and(|own| *own == node_id);
+            let local = self.own.as_ref().is_some_and(|local| *local == node_id);
             let addresses = self.directory.addresses(&node_id);
             let same = addresses.first().is_some_and(|a| {
-                sighting.addresses.first().is_some_and(|silent| silent.ip() == a.ip())
+                observation.addresses.first().is_some_and(|silent| silent.ip() == a.ip())
             });
-            id != silent && !own && !same
+            id != silent && !local && !same
         };
         let sessions = self.sessions();
-        sessions.keys().filter(|id| elsewhere(id)).take(NEIGHBOURS_MAX).cloned().collect()
+        sessions.keys().filter(|id| is_other_host(id)).take(NEIGHBOURS_MAX).cloned().collect()
     }
 
     async fn probe_via(
         &self,
         neighbour: AgentId,
-        sighting: Option<&NodeObservation>,
+        observation: Option<&NodeObservation>,
     ) -> NodeProbeResult {
-        let Some(sighting) = sighting.cloned() else { return NodeProbeResult::Unknown };
+        let Some(observation) = observation.cloned() else { return NodeProbeResult::Unknown };
         let looked = async {
             let mut stream =
-                self.open_stream(neighbour, StreamRequest::Probe(sighting)).await.ok()?;
+                self.open_stream(neighbour, StreamRequest::Probe(observation)).await.ok()?;
             read_frame::<NodeProbeResult>(&mut stream.receive).await.ok().flatten()
         };
         // A neighbour that does not respond provides no evidence about the silent agent.
@@ -118,8 +118,8 @@ mod tests {
             (Silent, vec![Unknown], Reachability::Unconfirmed),
             (Unknown, vec![], Reachability::Unconfirmed),
         ];
-        for (own, neighbours, want) in rows {
-            assert_eq!(combine_probes(own, &neighbours), want, "{own:?} {neighbours:?}");
+        for (direct, neighbours, want) in rows {
+            assert_eq!(combine_probes(direct, &neighbours), want, "{direct:?} {neighbours:?}");
         }
     }
 }

@@ -61,8 +61,8 @@ impl ServiceFeed {
     /// Returns the number of the latest table if it contains this ACME challenge response.
     pub fn number_with(&self, proof: &AcmeChallenge) -> Option<u64> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let latest = latest.as_ref().filter(|known| known.table.proof.as_ref() == Some(proof));
-        latest.map(|known| known.number)
+        let latest = latest.as_ref().filter(|cached| cached.table.proof.as_ref() == Some(proof));
+        latest.map(|cached| cached.number)
     }
 
     /// Returns the current table.
@@ -70,24 +70,24 @@ impl ServiceFeed {
         &self,
         state: &State,
         masters: &[NodeObservation],
-        own: Option<&NodeId>,
+        local_id: Option<&NodeId>,
         proof: Option<AcmeChallenge>,
         time: Time,
     ) -> CurrentTable {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let (before, last, mut draining) = match latest.take() {
-            Some(known) if now < known.lasts_until => {
-                let stale = known.index != state.applied_index || known.table.proof != proof;
-                let again = if stale { Some(known.lasts_until) } else { known.due };
-                let (table, number) = (known.table.clone(), known.number);
-                *latest = Some(known);
+            Some(cached) if now < cached.lasts_until => {
+                let stale = cached.index != state.applied_index || cached.table.proof != proof;
+                let again = if stale { Some(cached.lasts_until) } else { cached.due };
+                let (table, number) = (cached.table.clone(), cached.number);
+                *latest = Some(cached);
                 return CurrentTable { table, number, recheck_at: again, stale };
             }
-            Some(known) => (known.table, known.number, known.draining),
+            Some(cached) => (cached.table, cached.number, cached.draining),
             None => <_>::default(),
         };
-        let nodes = nodes(state, masters, own);
+        let nodes = nodes(state, masters, local_id);
         let nodes = if nodes == *before.nodes { before.nodes.clone() } else { nodes.into() };
         let (services, next) = services::services(state, &before.services, time);
         let due = next.map(|next| now + Duration::from_millis(next.since_ms(time)));
@@ -112,29 +112,29 @@ impl ServiceFeed {
         let index = state.applied_index;
         let pause = (now.elapsed() * REBUILD_INTERVAL_FACTOR)
             .clamp(REBUILD_INTERVAL_MIN, REBUILD_INTERVAL_MAX);
-        let (lasts_until, made) = (now + pause, table.clone());
-        *latest = Some(CachedTable { table: made, number, index, lasts_until, due, draining });
+        let (lasts_until, built) = (now + pause, table.clone());
+        *latest = Some(CachedTable { table: built, number, index, lasts_until, due, draining });
         CurrentTable { table, number, recheck_at: due, stale: false }
     }
 }
 
 /// Returns the nodes that have a known address. The address reported by the node's agent takes
 /// precedence over the address at which masters observe the node.
-fn nodes(state: &State, masters: &[NodeObservation], own: Option<&NodeId>) -> Vec<NodeAddress> {
-    let seen = |id: &NodeId| -> Option<IpAddr> {
-        let sighting = masters.iter().find(|sighting| sighting.node_id == *id)?;
-        sighting.addresses.iter().map(|address| address.ip()).find(|ip| !ip.is_loopback())
+fn nodes(state: &State, masters: &[NodeObservation], local_id: Option<&NodeId>) -> Vec<NodeAddress> {
+    let observed_ip = |id: &NodeId| -> Option<IpAddr> {
+        let observation = masters.iter().find(|observation| observation.node_id == *id)?;
+        observation.addresses.iter().map(|address| address.ip()).find(|ip| !ip.is_loopback())
     };
     let address = |node: &bramble_core::model::Node| {
-        let ip = services::address(state, &node.id.agent()).or_else(|| seen(&node.id))?;
+        let ip = services::address(state, &node.id.agent()).or_else(|| observed_ip(&node.id))?;
         Some(NodeAddress {
             name: node.name.clone(),
             ip,
             agent: node.role != NodeRole::Master,
             master: node.role != NodeRole::Agent,
-            leads: own == Some(&node.id),
+            leads: local_id == Some(&node.id),
         })
     };
-    let here = |node: &&bramble_core::model::Node| !state.away.contains_key(&node.id.agent());
-    state.nodes.values().filter(here).filter_map(address).collect()
+    let is_reachable = |node: &&bramble_core::model::Node| !state.away.contains_key(&node.id.agent());
+    state.nodes.values().filter(is_reachable).filter_map(address).collect()
 }

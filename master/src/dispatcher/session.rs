@@ -74,17 +74,17 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
     line: &AgentLink,
     accepted: impl Future<Output = Result<(S, R), DispatchError>>,
 ) -> Result<Opened<S, R>, DispatchError> {
-    let said = async {
+    let handshake = async {
         let (send, mut receive) = accepted.await?;
-        let (agent, life, gateway) = hello(agent_id, &mut receive).await?;
-        Ok::<_, DispatchError>((Opened { send, receive, agent, gateway }, life))
+        let (agent, incarnation, gateway) = hello(agent_id, &mut receive).await?;
+        Ok::<_, DispatchError>((Opened { send, receive, agent, gateway }, incarnation))
     };
-    let (opened, life) = tokio::time::timeout(HELLO_TIMEOUT, said)
+    let (opened, incarnation) = tokio::time::timeout(HELLO_TIMEOUT, handshake)
         .await
         .map_err(|_| DispatchError::HelloTimeout)??;
     let node_id = NodeId::new(agent_id.as_str());
     if let Some(link) = line.connection()
-        && !dispatcher.callers.accept_incarnation(&node_id, life, link).await
+        && !dispatcher.callers.accept_incarnation(&node_id, incarnation, link).await
     {
         return Err(DispatchError::Cloned);
     }
@@ -114,11 +114,11 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         GatewayGuard(dispatcher, agent_id)
     });
     let (outbox, inbox) = mpsc::channel(OUTBOX_FRAMES_MAX);
-    let (asks, asked) = mpsc::channel(LEASES_MAX);
+    let (lease_tx, lease_rx) = mpsc::channel(LEASES_MAX);
     tokio::select! {
-        () = lease::grant(dispatcher, agent_id, asked, outbox.clone()) => Ok(()),
-        ended = listen(dispatcher, agent_id, receive, outbox, asks) => ended,
-        ended = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => ended,
+        () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
+        result = listen(dispatcher, agent_id, receive, outbox, lease_tx) => result,
+        result = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => result,
         closed = line.closed() => Err(closed),
         failed = register_again(dispatcher, agent, level) => Err(failed),
         () = wait_for_last_frame(&dismissed) => Ok(()),
@@ -163,8 +163,8 @@ async fn hello(
     agent_id: &AgentId,
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(Agent, u64, GatewayKind), DispatchError> {
-    let said = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, life, services, serves }) = said else {
+    let message = frame::read_frame(receive).await?;
+    let Some(ToMaster::Hello { agent, life: incarnation, services, serves }) = message else {
         return Err(DispatchError::NoHello);
     };
     let gateway = match (services, serves) {
@@ -176,7 +176,7 @@ async fn hello(
         let node = NodeId::new(agent_id.as_str());
         return Err(DispatchError::WrongAgent { node, agent: agent.id });
     }
-    Ok((agent, life, gateway))
+    Ok((agent, incarnation, gateway))
 }
 
 /// Sends this agent its state changes and the responses queued by the reading side.
@@ -190,8 +190,8 @@ async fn send_updates(
 ) -> Result<(), DispatchError> {
     let mut changes = dispatcher.store.watch();
     let mut addresses = dispatcher.directory.changes();
-    let own = NodeId::new(agent_id.as_str());
-    let mut told = SentAssignments::default();
+    let node_id = NodeId::new(agent_id.as_str());
+    let mut sent = SentAssignments::default();
     let mut told_given_up = Vec::new();
     let mut told_masters = Vec::new();
     let mut told_members = None;
@@ -202,7 +202,7 @@ async fn send_updates(
     loop {
         changes.mark_unchanged();
         addresses.mark_unchanged();
-        let masters = dispatcher.directory.gossip_of_masters(&own);
+        let masters = dispatcher.directory.gossip_of_masters(&node_id);
         if masters != told_masters {
             frame::write_chunked(&mut send, &ToAgent::Masters(masters.clone())).await?;
             told_masters = masters;
@@ -224,12 +224,12 @@ async fn send_updates(
                 }
             }
         }
-        let (vault, own) = (&dispatcher.vault, dispatcher.own.as_ref());
+        let (vault, node_id) = (&dispatcher.vault, dispatcher.own.as_ref());
         let time = dispatcher.store.now();
-        let shown = proof.borrow_and_update().clone();
+        let current_proof = proof.borrow_and_update().clone();
         let present = dispatcher
             .store
-            .read(|state| dispatcher.services.table(state, &told_masters, own, shown, time));
+            .read(|state| dispatcher.services.table(state, &told_masters, node_id, current_proof, time));
         // A task is stopped only after every gateway has stopped routing to it.
         let slowest = followed.borrow_and_update().values().min().copied();
         let (set, look_again) = {
@@ -243,7 +243,7 @@ async fn send_updates(
                 led_until.set(led_until.get().into_iter().chain(until).min());
                 until.is_some()
             };
-            let set = dispatcher.store.read(|state| told.next(state, agent_id, vault, is_led_to));
+            let set = dispatcher.store.read(|state| sent.next(state, agent_id, vault, is_led_to));
             (set, led_until.get())
         };
         if let Some(set) = set {
@@ -253,31 +253,31 @@ async fn send_updates(
         }
         // Send these after the assignments, so that the agent knows that the tasks that used the
         // volumes are gone.
-        let given_up = dispatcher.store.read(|state| released_volumes(state, agent_id));
-        if given_up != told_given_up {
-            if !given_up.is_empty() {
-                tracing::info!(%agent_id, volumes = ?given_up, "asking agent to remove released volumes");
-                frame::write_chunked(&mut send, &ToAgent::RemoveVolumes(given_up.clone())).await?;
+        let released = dispatcher.store.read(|state| released_volumes(state, agent_id));
+        if released != told_given_up {
+            if !released.is_empty() {
+                tracing::info!(%agent_id, volumes = ?released, "asking agent to remove released volumes");
+                frame::write_chunked(&mut send, &ToAgent::RemoveVolumes(released.clone())).await?;
             }
-            told_given_up = given_up;
+            told_given_up = released;
         }
         if gateway != GatewayKind::None {
-            let known = told_services.as_deref();
-            let mut news = match &told_services {
-                Some(told) if Arc::ptr_eq(told, &present.table) => Vec::new(),
-                _ => ServiceUpdate::between(known, &present.table),
+            let previous = told_services.as_deref();
+            let mut updates = match &told_services {
+                Some(sent) if Arc::ptr_eq(sent, &present.table) => Vec::new(),
+                _ => ServiceUpdate::between(previous, &present.table),
             };
-            news.iter_mut().for_each(|one| one.number = present.number);
-            for news in news {
-                frame::write_chunked(&mut send, &ToAgent::Services(news)).await?;
+            updates.iter_mut().for_each(|update| update.number = present.number);
+            for updates in updates {
+                frame::write_chunked(&mut send, &ToAgent::Services(updates)).await?;
             }
             told_services = Some(present.table.clone());
         }
         if gateway == GatewayKind::Proxy {
             let now = dispatcher.certificates.of(dispatcher, &present.table).await;
-            if told_certificates.as_ref().is_none_or(|told| !Arc::ptr_eq(told, &now)) {
-                for news in CertificateUpdate::between(told_certificates.as_deref(), &now) {
-                    frame::write_chunked(&mut send, &ToAgent::Certificates(news)).await?;
+            if told_certificates.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &now)) {
+                for updates in CertificateUpdate::between(told_certificates.as_deref(), &now) {
+                    frame::write_chunked(&mut send, &ToAgent::Certificates(updates)).await?;
                 }
                 told_certificates = Some(now);
             }
@@ -291,15 +291,15 @@ async fn send_updates(
             Ok(()) = proof.changed() => {}
             down = inbox.recv() => match down {
                 Some(Outbound::Frame(frame)) => frame::write_chunked(&mut send, &frame).await?,
-                Some(Outbound::Resync) => told.reset(),
+                Some(Outbound::Resync) => sent.reset(),
                 None => return Ok(()),
             },
         }
     }
 }
 
-async fn sleep_until(moment: Option<Instant>) {
-    tokio::time::sleep_until(moment.unwrap_or_else(Instant::now)).await;
+async fn sleep_until(deadline: Option<Instant>) {
+    tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)).await;
 }
 
 fn members(state: &State) -> ToAgent {

@@ -113,25 +113,25 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
     let mut changes = store.watch();
     loop {
         changes.mark_unchanged();
-        let wanted = store.read(|state| state.callbacks.clone());
-        running.retain(|url, one| {
-            let stays = wanted.contains(url);
-            if !stays {
-                one.cancel();
+        let desired = store.read(|state| state.callbacks.clone());
+        running.retain(|url, worker| {
+            let subscribed = desired.contains(url);
+            if !subscribed {
+                worker.cancel();
             }
-            stays
+            subscribed
         });
-        for url in wanted {
+        for url in desired {
             if running.contains_key(&url) {
                 continue;
             }
-            let one = stop.child_token();
+            let worker = stop.child_token();
             match CallbackUrl::parse(&url) {
                 // Subscribe before spawning the task, so that no event is missed.
-                Ok(to) => drop(tokio::spawn(run(to, hub.listen(), one.clone()))),
+                Ok(to) => drop(tokio::spawn(run(to, hub.listen(), worker.clone()))),
                 Err(_) => tracing::warn!("ignoring an event callback with an invalid URL"),
             }
-            running.insert(url, one);
+            running.insert(url, worker);
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -204,7 +204,7 @@ async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError
         std::future::pending::<Infallible>().await
     };
     tokio::select! {
-        answer = sender.send_request(request) => Ok(answer?.status()),
+        response = sender.send_request(request) => Ok(response?.status()),
         never = driven => match never {},
     }
 }

@@ -77,7 +77,7 @@ impl Hub {
     pub fn attach(
         self: &Arc<Self>,
         remote: String,
-        wanted: EventFilter,
+        filter: EventFilter,
         cut: CancellationToken,
     ) -> Option<Stream> {
         let mut inner = self.lock();
@@ -86,7 +86,7 @@ impl Hub {
         if streams >= STREAMS_MAX {
             return None;
         }
-        let (number, receiver) = inner.add_listener(wanted, Some(cut));
+        let (number, receiver) = inner.add_listener(filter, Some(cut));
         let body = EventBody::StreamAttached { remote_address: remote.clone() };
         inner.broadcast(&Arc::new(Notice::of(body, self.now())));
         Some(Stream { hub: self.clone(), number, receiver, remote: Some(remote) })
@@ -129,13 +129,13 @@ impl Hub {
 impl Inner {
     fn add_listener(
         &mut self,
-        wanted: EventFilter,
+        filter: EventFilter,
         cut: Option<CancellationToken>,
     ) -> (u64, mpsc::Receiver<Arc<Notice>>) {
         let (sender, receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
         let number = self.next;
         self.next += 1;
-        self.listeners.insert(number, Listener { sender, filter: wanted, disconnect: cut });
+        self.listeners.insert(number, Listener { sender, filter, disconnect: cut });
         (number, receiver)
     }
 
@@ -224,8 +224,8 @@ mod tests {
     async fn a_filter_lets_nothing_else_through() {
         let hub = Arc::new(hub());
         let types = ["app_terminated_event".to_string(), "x".to_string()].into();
-        let wanted = EventFilter { types, include_native: false };
-        let mut stream = hub.attach("a".into(), wanted, CancellationToken::new()).unwrap();
+        let filter = EventFilter { types, include_native: false };
+        let mut stream = hub.attach("a".into(), filter, CancellationToken::new()).unwrap();
         hub.publish(EventBody::SchedulerDisconnected {});
         hub.publish(note(1));
         assert_eq!(next_event(&mut stream).await, "app_terminated_event /1");

@@ -30,8 +30,8 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
         match published {
             Ok(published) => {
                 let at = published.at;
-                let told = translate::translate(published.events);
-                hub.broadcast(told.into_iter().map(|told| Notice::new(told, at)));
+                let translated = translate::translate(published.events);
+                hub.broadcast(translated.into_iter().map(|translated| Notice::new(translated, at)));
             }
             Err(RecvError::Lagged(missed)) => {
                 // A client cannot detect a gap in a stream. Closing the stream makes it reconnect

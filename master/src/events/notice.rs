@@ -26,8 +26,8 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub(super) fn new(told: TranslatedEvents, at: Time) -> Self {
-        Self { body: told.body, at, deployment: told.deployment, frame: OnceLock::new() }
+    pub(super) fn new(translated: TranslatedEvents, at: Time) -> Self {
+        Self { body: translated.body, at, deployment: translated.deployment, frame: OnceLock::new() }
     }
 
     /// Creates an event that does not come from the log.

@@ -158,8 +158,8 @@ impl Translator {
                 self.emit(body);
             }
         }
-        let named = self.group.take_if(|(_, version)| *version == deployment.version);
-        let group_id = named.map_or_else(|| GroupId::new(group_of(&affected)), |(id, _)| id);
+        let matching = self.group.take_if(|(_, version)| *version == deployment.version);
+        let group_id = matching.map_or_else(|| GroupId::new(group_of(&affected)), |(id, _)| id);
         self.flush_group();
         self.group = Some((group_id, deployment.version));
         self.flush_group();

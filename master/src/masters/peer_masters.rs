@@ -36,15 +36,15 @@ pub struct PeerMasters {
 impl PeerMasters {
     /// Tracks `leadership` until its sender is dropped. Must be called inside a tokio runtime.
     pub fn new(
-        own: NodeId,
+        local_id: NodeId,
         links: Arc<Links>,
         store: Arc<Store>,
         leadership: watch::Receiver<Leadership>,
         ping: Ping,
     ) -> Self {
-        let (sender, lead) = watch::channel(route_for(&own, &leadership.borrow()));
-        tokio::spawn(follow(own.clone(), leadership, sender));
-        Self { ping, own, links, store, lead, counted: Mutex::default() }
+        let (sender, route) = watch::channel(route_for(&local_id, &leadership.borrow()));
+        tokio::spawn(follow(local_id.clone(), leadership, sender));
+        Self { ping, own: local_id, links, store, lead: route, counted: Mutex::default() }
     }
 
     /// Pings the other masters and describes how many are reachable.
@@ -54,56 +54,56 @@ impl PeerMasters {
             masters.map(|node| node.id.clone()).collect()
         });
         let others = masters.iter().filter(|node| **node != self.own);
-        let asked = others.map(|node| async move {
-            let asking = async {
+        let pings = others.map(|node| async move {
+            let request = async {
                 match self.open(node).await {
                     Ok(pipe) => (self.ping)(pipe).await,
                     Err(_) => false,
                 }
             };
-            tokio::time::timeout(PING_TIMEOUT, asking).await.unwrap_or(false)
+            tokio::time::timeout(PING_TIMEOUT, request).await.unwrap_or(false)
         });
-        let answering = 1 + join_all(asked).await.into_iter().filter(|answers| *answers).count();
-        no_leader_message(answering, masters.len())
+        let reachable = 1 + join_all(pings).await.into_iter().filter(|responded| *responded).count();
+        no_leader_message(reachable, masters.len())
     }
 }
 
-/// Explains why there is no leader when `answering` of the `known` masters are reachable, including
+/// Explains why there is no leader when `reachable` of the `total` masters are reachable, including
 /// this one.
-fn no_leader_message(answering: usize, known: usize) -> String {
-    let verb = if answering == 1 { "is" } else { "are" };
-    match known {
+fn no_leader_message(reachable: usize, total: usize) -> String {
+    let verb = if reachable == 1 { "is" } else { "are" };
+    match total {
         // This master's state lists no masters: it was admitted but has not received anything from
         // the leader yet.
         0 => "no leader: this node joined the cluster but has received no state since. If \
              the master that admitted it is permanently lost and no other master is running, \
              run `bramble reset-identity --yes` to start over"
             .into(),
-        known => format!("no leader: {answering} of {known} masters {verb} reachable"),
+        total => format!("no leader: {reachable} of {total} masters {verb} reachable"),
     }
 }
 
 /// Converts Raft's view of the leadership into a route. A leader that has not caught up yet does
 /// not count as the leader.
-fn route_for(own: &NodeId, leadership: &Leadership) -> LeaderRoute {
+fn route_for(local_id: &NodeId, leadership: &Leadership) -> LeaderRoute {
     match &leadership.leader {
         _ if leadership.is_leader => LeaderRoute::Local { term: leadership.term },
-        Some(leader) if leader != own => LeaderRoute::Remote(leader.clone()),
+        Some(leader) if leader != local_id => LeaderRoute::Remote(leader.clone()),
         _ => LeaderRoute::NoLeader,
     }
 }
 
 async fn follow(
-    own: NodeId,
+    local_id: NodeId,
     mut leadership: watch::Receiver<Leadership>,
     sender: watch::Sender<LeaderRoute>,
 ) {
     loop {
-        let now = route_for(&own, &leadership.borrow_and_update());
-        sender.send_if_modified(|known| {
-            let news = *known != now;
-            *known = now;
-            news
+        let now = route_for(&local_id, &leadership.borrow_and_update());
+        sender.send_if_modified(|current| {
+            let changed = *current != now;
+            *current = now;
+            changed
         });
         if leadership.changed().await.is_err() {
             sender.send_replace(LeaderRoute::NoLeader);
@@ -130,11 +130,11 @@ impl Masters for PeerMasters {
             // Hold the lock during the count, so that concurrent callers share the result.
             let mut counted = self.counted.lock().await;
             match &*counted {
-                Some((at, said)) if at.elapsed() < COUNT_CACHE_TTL => said.clone(),
+                Some((at, reason)) if at.elapsed() < COUNT_CACHE_TTL => reason.clone(),
                 _ => {
-                    let said = self.count().await;
-                    *counted = Some((Instant::now(), said.clone()));
-                    said
+                    let reason = self.count().await;
+                    *counted = Some((Instant::now(), reason.clone()));
+                    reason
                 }
             }
         })
@@ -164,16 +164,16 @@ mod tests {
 
     #[test]
     fn a_leader_counts_once_it_is_up_to_date() {
-        let (own, other) = (NodeId::new("a"), NodeId::new("b"));
+        let (local_id, other) = (NodeId::new("a"), NodeId::new("b"));
         let rows = [
             (None, false, LeaderRoute::NoLeader),
-            (Some(&own), false, LeaderRoute::NoLeader),
-            (Some(&own), true, LeaderRoute::Local { term: 3 }),
+            (Some(&local_id), false, LeaderRoute::NoLeader),
+            (Some(&local_id), true, LeaderRoute::Local { term: 3 }),
             (Some(&other), false, LeaderRoute::Remote(other.clone())),
         ];
-        for (leader, here, expected) in rows {
-            let leadership = Leadership { term: 3, leader: leader.cloned(), is_leader: here };
-            assert_eq!(route_for(&own, &leadership), expected, "{leadership:?}");
+        for (leader, is_leader, expected) in rows {
+            let leadership = Leadership { term: 3, leader: leader.cloned(), is_leader };
+            assert_eq!(route_for(&local_id, &leadership), expected, "{leadership:?}");
         }
     }
 }

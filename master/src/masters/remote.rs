@@ -27,11 +27,11 @@ impl RemoteMasters {
     /// Must be called inside a tokio runtime.
     pub fn new(endpoint: Arc<Endpoint>, links: Arc<Links>) -> Self {
         let directory = links.directory().clone();
-        let (sender, lead) = watch::channel(LeaderRoute::Masters(masters(&directory)));
+        let (sender, route) = watch::channel(LeaderRoute::Masters(masters(&directory)));
         let verdict = endpoint.dismissal();
         tokio::spawn(follow(directory.clone(), verdict.clone(), sender));
-        let asking = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
-        Self { links, lead, verdict, _asking: asking }
+        let resolver = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
+        Self { links, lead: route, verdict, _asking: resolver }
     }
 }
 
@@ -74,8 +74,8 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
 }
 
 fn masters(directory: &Directory) -> Vec<NodeId> {
-    let seen = directory.observations().into_iter().filter(|seen| seen.role != NodeRole::Agent);
-    seen.map(|seen| seen.node_id).take(MASTERS_TRIED_MAX).collect()
+    let observed = directory.observations().into_iter().filter(|observed| observed.role != NodeRole::Agent);
+    observed.map(|observed| observed.node_id).take(MASTERS_TRIED_MAX).collect()
 }
 
 async fn follow(
@@ -89,10 +89,10 @@ async fn follow(
         // Masters do not serve a node that the cluster has rejected.
         let parted = verdict.borrow_and_update().is_some();
         let now = LeaderRoute::Masters(if parted { Vec::new() } else { masters(&directory) });
-        sender.send_if_modified(|known| {
-            let news = *known != now;
-            *known = now;
-            news
+        sender.send_if_modified(|current| {
+            let modified = *current != now;
+            *current = now;
+            modified
         });
         tokio::select! {
             () = sender.closed() => return,
@@ -116,18 +116,18 @@ impl Masters for RemoteMasters {
     }
 
     fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
-        let known = match &*self.lead.borrow() {
+        let known_masters = match &*self.lead.borrow() {
             LeaderRoute::Masters(masters) => masters.len(),
             _ => 0,
         };
         let verdict = *self.verdict.borrow();
-        let said = match (verdict, known) {
-            (Some(dismissal), _) => dismissal.message(),
+        let reason = match (verdict, known_masters) {
+            (Some(rejection), _) => rejection.message(),
             (None, 0) => "this node has not discovered a master yet".to_string(),
             (None, 1) => "the only master known to this node is unreachable".to_string(),
             (None, more) => format!("all {more} masters known to this node are unreachable"),
         };
-        Box::pin(std::future::ready(said))
+        Box::pin(std::future::ready(reason))
     }
 }
 
@@ -144,9 +144,9 @@ mod tests {
         // No async task has run yet, because the test has not awaited anything.
         let master = NodeId::new("master");
         directory.record(&master, NodeRole::Full, "127.0.0.1:1".parse().unwrap());
-        let mut lead = distant.leader_route();
-        let heard = lead.wait_for(|lead| lead.routes_to(&master));
-        let heard = tokio::time::timeout(Duration::from_secs(10), heard).await;
-        assert!(heard.is_ok(), "{:?}", distant.leader_route().borrow());
+        let mut route = distant.leader_route();
+        let routed = route.wait_for(|route| route.routes_to(&master));
+        let routed = tokio::time::timeout(Duration::from_secs(10), routed).await;
+        assert!(routed.is_ok(), "{:?}", distant.leader_route().borrow());
     }
 }

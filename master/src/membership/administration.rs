@@ -131,8 +131,8 @@ impl Administration {
         if self.only_voter().is_some_and(|voter| voter == *node_id) {
             return Err(AdministrationError::OnlyVoter);
         }
-        let (known, master, tasks) = self.node_summary(node_id);
-        let name = known.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
+        let (node_name, master, tasks) = self.node_summary(node_id);
+        let name = node_name.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
         let (token, sealed) = self.authority.new_token().await?;
         let join_secret_sha256 = token.secret_sha256();
         let command = Command::RemoveNode {
@@ -184,14 +184,14 @@ impl Administration {
         if names.contains_key(&NodeId::new(name)) {
             return Ok(NodeId::new(name));
         }
-        let named = names.iter().filter(|(_, known)| *known == name).map(|(id, _)| id);
-        let mut found: Vec<&NodeId> = named.collect();
+        let matching = names.iter().filter(|(_, node_name)| *node_name == name).map(|(id, _)| id);
+        let mut found: Vec<&NodeId> = matching.collect();
         if found.is_empty() {
             found = names.keys().filter(|id| id.as_str().starts_with(name)).collect();
         }
         match found.as_slice() {
             [] => Err(AdministrationError::Unknown(name.into())),
-            [one] => Ok((*one).clone()),
+            [only] => Ok((*only).clone()),
             several => Err(AdministrationError::Ambiguous {
                 name: name.into(),
                 candidates: several.iter().map(|id| id.to_string()).collect(),
@@ -214,9 +214,9 @@ impl Administration {
         }
         let heir = self.successor().await.ok_or(AdministrationError::NoSuccessor)?;
         tracing::warn!(%heir, "leader is being removed, making its successor the only voter");
-        let given =
+        let result =
             self.membership.change(MembershipChange::SetVoters(BTreeSet::from([heir]))).await;
-        given.map_err(|error| AdministrationError::Refused(error.to_string()))?;
+        result.map_err(|error| AdministrationError::Refused(error.to_string()))?;
         // This master remains the leader as a non-voter until it steps down.
         if self.membership.transfer_leadership(NEW_LEADER_TIMEOUT).await
             || self.wait_for_new_leader().await
@@ -246,9 +246,9 @@ impl Administration {
             let members = self.membership.members();
             let others = members.into_iter().filter(|m| m.id != self.own);
             let learners = others.filter(|m| m.raft_role == RaftRole::Learner);
-            let mut known: Vec<_> = learners.filter_map(|m| Some((m.lag?, m.id))).collect();
-            known.sort();
-            known
+            let mut candidates: Vec<_> = learners.filter_map(|m| Some((m.lag?, m.id))).collect();
+            candidates.sort();
+            candidates
         };
         let able = |(_, id): &(u64, NodeId)| self.store.read(|state| state.holds_data_key(id));
         let mut changes = self.store.watch();
@@ -256,9 +256,9 @@ impl Administration {
             loop {
                 changes.mark_unchanged();
                 let learners = learners();
-                let nobody = learners.is_empty();
+                let no_learners = learners.is_empty();
                 let heir = learners.into_iter().find(able);
-                if heir.is_some() || nobody || changes.changed().await.is_err() {
+                if heir.is_some() || no_learners || changes.changed().await.is_err() {
                     return heir.map(|(_, id)| id);
                 }
             }
@@ -270,7 +270,7 @@ impl Administration {
     async fn wait_for_new_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
         let other = leadership
-            .wait_for(|seen| seen.leader.as_ref().is_some_and(|leader| *leader != self.own));
+            .wait_for(|current| current.leader.as_ref().is_some_and(|leader| *leader != self.own));
         matches!(tokio::time::timeout(NEW_LEADER_TIMEOUT, other).await, Ok(Ok(_)))
     }
 }
@@ -280,7 +280,7 @@ impl Administration {
 /// never admitted.
 fn names(state: &State) -> BTreeMap<NodeId, String> {
     let agents = state.agents.values();
-    let said = agents.map(|agent| (NodeId::new(agent.id.as_str()), agent.name.clone()));
+    let agent_names = agents.map(|agent| (NodeId::new(agent.id.as_str()), agent.name.clone()));
     let admitted = state.nodes.values().map(|node| (node.id.clone(), node.name.clone()));
-    admitted.chain(said).collect()
+    admitted.chain(agent_names).collect()
 }

@@ -48,7 +48,7 @@ impl Admission {
         }
         match self.peers.request(&leader, &PeerRequest::Admit(candidate)).await {
             Ok(PeerReply::Admitted(admitted)) => Ok(admitted),
-            Ok(PeerReply::NotAdmitted(refusal)) => Err(refusal),
+            Ok(PeerReply::NotAdmitted(rejection)) => Err(rejection),
             Ok(PeerReply::Refused(reason)) => Err(Refusal::NotNow(reason)),
             Ok(_) => Err(Refusal::NotNow("unexpected response from the leader".into())),
             Err(error) => Err(Refusal::NotNow(format!("{NO_LEADER} ({error})"))),
@@ -160,8 +160,8 @@ impl NameConflict {
 /// Returns a unique name for a node that uses its default name.
 fn suffixed(node: &Node) -> String {
     let suffix: String = node.id.as_str().chars().take(SUFFIX_CHARS).collect();
-    let room = NAME_BYTES_MAX - SUFFIX_CHARS - 1;
-    let name: String = node.name.chars().take(room).collect();
+    let max_chars = NAME_BYTES_MAX - SUFFIX_CHARS - 1;
+    let name: String = node.name.chars().take(max_chars).collect();
     format!("{name}-{suffix}")
 }
 

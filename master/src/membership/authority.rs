@@ -72,7 +72,7 @@ impl Authority {
         let cluster = cluster.ok_or(ClusterKeysError::NotBootstrapped)?;
         let private = match (&cluster.authority, &self.bootstrap_keys) {
             (Some(sealed), _) => self.vault.unseal(AUTHORITY, sealed)?,
-            (None, Some(founding)) => founding.ca.private_key(),
+            (None, Some(bootstrap)) => bootstrap.ca.private_key(),
             (None, None) => return Err(ClusterKeysError::NotYet),
         };
         Ok(ClusterCa::from_parts(&private, cluster.ca_certificate)?)
@@ -88,8 +88,8 @@ impl Authority {
             Ok::<_, ClusterKeysError>(cluster.join_token.clone())
         })?;
         let Some(sealed) = sealed else {
-            let founding = self.bootstrap_keys.as_ref().ok_or(ClusterKeysError::NotYet)?;
-            return Ok(founding.token.clone());
+            let bootstrap = self.bootstrap_keys.as_ref().ok_or(ClusterKeysError::NotYet)?;
+            return Ok(bootstrap.token.clone());
         };
         let text = self.vault.unseal(JOIN_TOKEN, &sealed)?;
         let text = std::str::from_utf8(text.expose()).map_err(|_| ClusterKeysError::TokenForm)?;
@@ -122,13 +122,13 @@ impl Authority {
 
     /// Stores or rotates the keys if needed, and returns whether that succeeded.
     async fn reconcile(&self) -> bool {
-        let (there, due) = self.store.read(|state| {
+        let (is_stored, due) = self.store.read(|state| {
             let cluster = state.cluster.as_ref();
             let due = cluster.is_some_and(|cluster| cluster.rotation_due);
             (cluster.is_some_and(|cluster| cluster.authority.is_some()), due)
         });
         let settled = match &self.bootstrap_keys {
-            Some(founding) if !there => self.store_bootstrap_keys(founding).await,
+            Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
             _ if due => self.rotate_keys().await,
             _ => return true,
         };
@@ -177,11 +177,11 @@ impl Authority {
         Ok((certificate, ca.certificate().to_vec()))
     }
 
-    async fn store_bootstrap_keys(&self, founding: &BootstrapKeys) -> Result<(), ClusterKeysError> {
-        let (key_id, authority) = self.vault.seal(AUTHORITY, &founding.ca.private_key()).await?;
-        let token = Secret::new(founding.token.to_string().into_bytes());
+    async fn store_bootstrap_keys(&self, bootstrap: &BootstrapKeys) -> Result<(), ClusterKeysError> {
+        let (key_id, sealed_ca) = self.vault.seal(AUTHORITY, &bootstrap.ca.private_key()).await?;
+        let token = Secret::new(bootstrap.token.to_string().into_bytes());
         let (_, join_token) = self.vault.seal(JOIN_TOKEN, &token).await?;
-        self.propose.propose(Command::KeepAuthority { key_id, authority, join_token }).await?;
+        self.propose.propose(Command::KeepAuthority { key_id, authority: sealed_ca, join_token }).await?;
         Ok(())
     }
 }

@@ -87,8 +87,8 @@ impl Keys {
     pub fn load_or_create(data_dir: &Path, role: NodeRole) -> Result<Keys, BootstrapError> {
         let identity_dir = identity_dir(data_dir);
         let ca_path = data_dir.join(CA_FILE);
-        let known = Identity::load(&identity_dir)?;
-        if let Some(identity) = &known
+        let existing = Identity::load(&identity_dir)?;
+        if let Some(identity) = &existing
             && !ca_path.exists()
         {
             return match peer_of(&identity.certificate)?.is_master() {
@@ -101,7 +101,7 @@ impl Keys {
                 .map_err(|source| BootstrapError::Directory { path: path.clone(), source })?;
         }
         // The node key comes first, because the CA key is encrypted with a key derived from it.
-        let key = match &known {
+        let key = match &existing {
             Some(identity) => identity.key.clone(),
             None => NodeKey::load_or_create(&Identity::key_path(&identity_dir))?,
         };
@@ -113,7 +113,7 @@ impl Keys {
             ca
         };
         let token = load_or_mint_token(&data_dir.join(TOKEN_FILE), &ca)?;
-        let identity = match known {
+        let identity = match existing {
             Some(identity) => identity,
             None => own_identity(&identity_dir, key, &ca, role)?,
         };
@@ -235,8 +235,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
-        let refused = Keys::load_or_create(dir.path(), NodeRole::Full);
-        assert!(matches!(refused, Err(BootstrapError::Authority(AuthorityError::Open { .. }))));
+        let result = Keys::load_or_create(dir.path(), NodeRole::Full);
+        assert!(matches!(result, Err(BootstrapError::Authority(AuthorityError::Open { .. }))));
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
         let agent = Keys::load_or_create(dir.path(), NodeRole::Agent).expect("an agent");
         assert_eq!(agent.role().expect("read"), NodeRole::Agent);
         std::fs::remove_file(dir.path().join(CA_FILE)).expect("there is an authority");
-        let refused = Keys::load_or_create(dir.path(), NodeRole::Full);
-        assert!(matches!(refused, Err(BootstrapError::AgentOnly { .. })));
+        let result = Keys::load_or_create(dir.path(), NodeRole::Full);
+        assert!(matches!(result, Err(BootstrapError::AgentOnly { .. })));
     }
 }

@@ -61,21 +61,21 @@ impl Certification {
     }
 
     async fn reconcile(&self) -> Result<(), String> {
-        let Some(wanted) = self.desired() else { return Ok(()) };
-        let told = |error: bramble_net::EndpointError| error.to_string();
-        let mut cas = vec![wanted.ca.clone()];
-        cas.extend(wanted.earlier);
-        self.endpoint.set_extra_cas(cas).map_err(told)?;
-        self.endpoint.pin(wanted.masters).map_err(told)?;
-        let shown = self.endpoint.identity().map(|identity| identity.ca);
-        if !wanted.is_member || shown.as_ref() == Some(&wanted.ca) {
+        let Some(desired) = self.desired() else { return Ok(()) };
+        let to_message = |error: bramble_net::EndpointError| error.to_string();
+        let mut cas = vec![desired.ca.clone()];
+        cas.extend(desired.earlier);
+        self.endpoint.set_extra_cas(cas).map_err(to_message)?;
+        self.endpoint.pin(desired.masters).map_err(to_message)?;
+        let current_ca = self.endpoint.identity().map(|identity| identity.ca);
+        if !desired.is_member || current_ca.as_ref() == Some(&desired.ca) {
             return Ok(());
         }
         let (certificate, ca) = self.certificate().await?;
-        if ca != wanted.ca {
+        if ca != desired.ca {
             return Err("the certificate was not issued by the cluster's current CA".into());
         }
-        self.endpoint.renew(certificate, ca).map_err(told)
+        self.endpoint.renew(certificate, ca).map_err(to_message)
     }
 
     fn desired(&self) -> Option<DesiredTrust> {
@@ -94,9 +94,9 @@ impl Certification {
     /// Issues the certificate locally if this master can sign, and otherwise requests it from the
     /// leader.
     async fn certificate(&self) -> Result<(Vec<u8>, Vec<u8>), String> {
-        let own = self.authority.certify(self.peers.own());
+        let local_result = self.authority.certify(self.peers.own());
         let leader = self.leadership.borrow().leader.clone();
-        match (own, leader) {
+        match (local_result, leader) {
             (Ok(certified), _) => Ok(certified),
             (Err(_), Some(leader)) if leader != *self.peers.own() => {
                 match self.peers.request(&leader, &PeerRequest::Certify).await {

@@ -73,11 +73,11 @@ pub(crate) struct LogLimiter(Mutex<BTreeMap<NodeId, Instant>>);
 impl LogLimiter {
     /// Returns whether `node` may be logged at `now`, and if so records that it was.
     pub(super) fn should_log(&self, node: &NodeId, now: Instant) -> bool {
-        let mut named = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        named.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
-        match named.contains_key(node) {
+        let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last_logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
+        match last_logged.contains_key(node) {
             true => false,
-            false => named.insert(node.clone(), now).is_none(),
+            false => last_logged.insert(node.clone(), now).is_none(),
         }
     }
 }
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn a_node_is_logged_once_a_minute() {
-        let (named, begin) = (LogLimiter::default(), Instant::now());
+        let (limiter, begin) = (LogLimiter::default(), Instant::now());
         let at = |id: &str, after| {
-            named.should_log(&NodeId::new(id), begin + Duration::from_secs(after))
+            limiter.should_log(&NodeId::new(id), begin + Duration::from_secs(after))
         };
         assert!(at("a", 0) && !at("a", 1) && at("b", 1));
         assert!(!at("a", 59) && at("a", 60) && !at("b", 60));

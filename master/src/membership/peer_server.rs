@@ -58,34 +58,34 @@ impl PeerServer {
             let (mut send, mut receive) = match accepted {
                 Ok(streams) => streams,
                 Err(error) => {
-                    if let Some(dismissal) = Dismissal::of(&error) {
-                        self.admission.peers.record_dismissal(dismissal);
+                    if let Some(rejection) = Dismissal::of(&error) {
+                        self.admission.peers.record_dismissal(rejection);
                     }
                     return;
                 }
             };
-            let (answering, peer) = (self.clone(), peer.clone());
+            let (server, peer) = (self.clone(), peer.clone());
             let connection = link.connection.clone();
             tokio::spawn(async move {
-                let asked = read_frame::<RequestEnvelope<PeerRequest>>(&mut receive).await;
+                let frame = read_frame::<RequestEnvelope<PeerRequest>>(&mut receive).await;
                 bramble_net::consume_end(&mut receive);
-                let RequestEnvelope { life, request } = match asked {
-                    Ok(Some(asked)) => asked,
+                let RequestEnvelope { life: incarnation, request } = match frame {
+                    Ok(Some(frame)) => frame,
                     Err(FrameError::Codec(error)) => {
-                        return answering.log_decode_error(&peer, &error);
+                        return server.log_decode_error(&peer, &error);
                     }
                     // The peer disconnected.
                     Ok(None) | Err(_) => return,
                 };
-                if !answering.callers.accept_incarnation(&peer, life, &connection).await {
+                if !server.callers.accept_incarnation(&peer, incarnation, &connection).await {
                     Dismissal::Cloned.close(&connection);
                     return;
                 }
-                let reply = answering.reply(&peer, request).await;
-                let answered =
-                    ResponseEnvelope { life: answering.incarnation, level: LEVEL, reply };
+                let reply = server.reply(&peer, request).await;
+                let response =
+                    ResponseEnvelope { life: server.incarnation, level: LEVEL, reply };
                 // The write fails if the peer has disconnected.
-                if write_frame(&mut send, &answered).await.is_ok() {
+                if write_frame(&mut send, &response).await.is_ok() {
                     let _ = send.finish();
                 }
             });
@@ -109,7 +109,7 @@ impl PeerServer {
     /// that is not in it yet. Raft messages therefore need only a valid certificate, or this master
     /// could never catch up.
     fn role(&self, node: &NodeId) -> Option<NodeRole> {
-        self.store.read(|state| state.nodes.get(node).map(|known| known.role))
+        self.store.read(|state| state.nodes.get(node).map(|record| record.role))
     }
 
     /// Returns whether a removed master has yet to acknowledge its removal from Raft.
@@ -129,7 +129,7 @@ impl PeerServer {
         match request {
             PeerRequest::Raft(request) => PeerReply::Raft(self.consensus.handle(request).await),
             PeerRequest::Greet { sightings } => {
-                sightings.iter().for_each(|sighting| self.directory.record_gossip(sighting));
+                sightings.iter().for_each(|observation| self.directory.record_gossip(observation));
                 let leader = self.consensus.leadership().borrow().leader.clone();
                 PeerReply::Greeted { leader, sightings: self.directory.gossip(peer) }
             }
@@ -153,7 +153,7 @@ impl PeerServer {
             PeerRequest::Admit(candidate) => match self.admission.decide_as_leader(candidate).await
             {
                 Ok(admitted) => PeerReply::Admitted(admitted),
-                Err(refusal) => PeerReply::NotAdmitted(refusal),
+                Err(rejection) => PeerReply::NotAdmitted(rejection),
             },
             PeerRequest::SealKey { id, key } => match self.vault.copy(&id, &key) {
                 Ok(copy) => PeerReply::Copy(copy),

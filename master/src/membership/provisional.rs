@@ -236,43 +236,43 @@ mod tests {
 
     #[test]
     fn bootstrap_from_a_file_creates_the_files_cluster() {
-        let place = Fixture::new();
-        assert!(!place.provisional().is_active());
-        place.provisional().begin(&place.file, &place.key).expect("begins");
+        let fixture = Fixture::new();
+        assert!(!fixture.provisional().is_active());
+        fixture.provisional().begin(&fixture.file, &fixture.key).expect("begins");
         // Simulate power loss before the node certificate was written. The files record the
         // bootstrap in progress.
-        let again = place.provisional();
+        let again = fixture.provisional();
         assert!(again.is_active());
-        let ca = again.authority(&place.key).expect("reads").expect("there");
-        assert_eq!(ca.certificate(), place.file.ca.certificate());
-        assert!(again.token().expect("reads") == Some(place.file.token.clone()));
-        again.begin(&place.file, &place.key).expect("begins again");
-        let keys = place.keys();
-        let founding = keys.bootstrap.expect("a founder");
-        assert_eq!(keys.cluster_id, place.file.cluster_id);
-        assert!(founding.token == place.file.token);
+        let ca = again.authority(&fixture.key).expect("reads").expect("there");
+        assert_eq!(ca.certificate(), fixture.file.ca.certificate());
+        assert!(again.token().expect("reads") == Some(fixture.file.token.clone()));
+        again.begin(&fixture.file, &fixture.key).expect("begins again");
+        let keys = fixture.keys();
+        let bootstrap = keys.bootstrap.expect("a founder");
+        assert_eq!(keys.cluster_id, fixture.file.cluster_id);
+        assert!(bootstrap.token == fixture.file.token);
         again.finalize().expect("settles");
-        assert!(!again.is_active() && !place.provisional().is_active());
+        assert!(!again.is_active() && !fixture.provisional().is_active());
     }
 
     #[test]
     fn an_abandoned_bootstrap_leaves_a_joined_master() {
-        let place = Fixture::new();
-        place.provisional().begin(&place.file, &place.key).expect("begins");
-        place.keys();
-        std::fs::create_dir_all(place.directory.path().join("master/raft")).expect("a log");
-        std::fs::create_dir_all(place.directory.path().join("agent")).expect("a ledger");
-        let other = &place.file.ca;
-        let certificate = other.issue(place.key.public_key(), &place.key.node_id(), NodeRole::Full);
+        let fixture = Fixture::new();
+        fixture.provisional().begin(&fixture.file, &fixture.key).expect("begins");
+        fixture.keys();
+        std::fs::create_dir_all(fixture.directory.path().join("master/raft")).expect("a log");
+        std::fs::create_dir_all(fixture.directory.path().join("agent")).expect("a ledger");
+        let other = &fixture.file.ca;
+        let certificate = other.issue(fixture.key.public_key(), &fixture.key.node_id(), NodeRole::Full);
         let certificate = certificate.expect("issues");
-        let joined = Identity::new(place.key.clone(), certificate, other.certificate().to_vec());
-        let provisional = place.provisional();
+        let joined = Identity::new(fixture.key.clone(), certificate, other.certificate().to_vec());
+        let provisional = fixture.provisional();
         provisional.abandon(&joined.expect("an identity")).expect("gives up");
         for left in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARKER_FILE] {
-            assert!(!place.has(left), "{left}");
+            assert!(!fixture.has(left), "{left}");
         }
-        assert!(place.keys().bootstrap.is_none() && !provisional.is_active());
-        assert_eq!(place.keys().identity.key.node_id(), place.key.node_id());
+        assert!(fixture.keys().bootstrap.is_none() && !provisional.is_active());
+        assert_eq!(fixture.keys().identity.key.node_id(), fixture.key.node_id());
     }
 
     #[test]

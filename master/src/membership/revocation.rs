@@ -35,25 +35,25 @@ impl Revocation {
         let mut changes = self.store.watch();
         let mut verdict = self.links.endpoint().dismissal();
         let mut leadership = self.consensus.leadership();
-        let mut ended: BTreeSet<NodeId> = BTreeSet::new();
+        let mut revoked: BTreeSet<NodeId> = BTreeSet::new();
         loop {
             changes.mark_unchanged();
             let removed: BTreeSet<NodeId> =
                 self.store.read(|state| state.removed.keys().cloned().collect());
-            let told = *verdict.borrow_and_update() == Some(Dismissal::Removed);
-            if removed.contains(&self.own) || told {
+            let notified = *verdict.borrow_and_update() == Some(Dismissal::Removed);
+            if removed.contains(&self.own) || notified {
                 self.consensus.abstain(true);
             }
             // Masters that `recover` has removed can still form a quorum among themselves.
-            if told && self.consensus.is_leader() {
+            if notified && self.consensus.is_leader() {
                 let _not_leading = self.consensus.step_down().await;
             }
-            for node in removed.difference(&ended) {
+            for node in removed.difference(&revoked) {
                 self.callers.disconnect(node, Dismissal::Removed);
                 (self.end_session)(&node.agent(), Dismissal::Removed);
             }
             let leaving = self.forget_removed(&removed);
-            ended = removed;
+            revoked = removed;
             let again = async {
                 match leaving {
                     true => tokio::time::sleep(POLL_INTERVAL).await,
@@ -64,7 +64,7 @@ impl Revocation {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
                 Ok(()) = verdict.changed() => {}
-                Ok(()) = leadership.changed(), if told => {}
+                Ok(()) = leadership.changed(), if notified => {}
                 () = again => {}
             }
         }
@@ -76,13 +76,13 @@ impl Revocation {
     fn forget_removed(&self, removed: &BTreeSet<NodeId>) -> bool {
         let members: BTreeSet<NodeId> =
             self.membership.known().into_iter().map(|member| member.id).collect();
-        let gone: BTreeSet<NodeId> =
+        let removed_ids: BTreeSet<NodeId> =
             removed.iter().filter(|id| !members.contains(*id)).cloned().collect();
-        for node in gone.iter().filter(|node| !self.links.directory().is_removed(node)) {
+        for node in removed_ids.iter().filter(|node| !self.links.directory().is_removed(node)) {
             self.links.drop_links(node, Dismissal::Removed.reason());
         }
-        let leaving = gone.len() < removed.len();
-        self.links.directory().set_removed(gone);
+        let leaving = removed_ids.len() < removed.len();
+        self.links.directory().set_removed(removed_ids);
         leaving
     }
 }

@@ -30,8 +30,8 @@ impl Roster {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
         let view = |node: &Node| {
             let member = members.iter().find(|member| member.id == node.id);
-            let own = node.id == self.own;
-            let heard = self.contacts.last_contact(&node.id).filter(|_| !own);
+            let is_self = node.id == self.own;
+            let last_contact = self.contacts.last_contact(&node.id).filter(|_| !is_self);
             let addresses = self.directory.addresses_seen(&node.id);
             MasterView {
                 id: node.id.to_string(),
@@ -39,8 +39,8 @@ impl Roster {
                 standing: raft_role_name(member.map_or(RaftRole::NonMember, |m| m.raft_role))
                     .into(),
                 leader: leader.as_ref() == Some(&node.id),
-                answers: own,
-                heard_seconds_ago: heard.map(|at| at.elapsed().as_secs()),
+                answers: is_self,
+                heard_seconds_ago: last_contact.map(|at| at.elapsed().as_secs()),
                 lag: member.and_then(|member| member.lag),
                 addresses: addresses.iter().take(ADDRESSES_SHOWN).map(|a| a.to_string()).collect(),
                 same_name: same_name(state, node),
@@ -50,8 +50,8 @@ impl Roster {
     }
 }
 
-fn raft_role_name(standing: RaftRole) -> &'static str {
-    match standing {
+fn raft_role_name(role: RaftRole) -> &'static str {
+    match role {
         RaftRole::NonMember => "outside",
         RaftRole::Learner => "learner",
         RaftRole::Voter => "voter",

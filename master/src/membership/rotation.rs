@@ -16,7 +16,7 @@ impl Authority {
     pub(crate) async fn rotate_keys(&self) -> Result<(), ClusterKeysError> {
         let peers = self.peers.as_ref().ok_or(ClusterKeysError::NoPeers)?;
         let drawn = self.vault.generate_key()?;
-        let (own, masters, resealed) = self.store.read(|state| {
+        let (current_ca, masters, resealed) = self.store.read(|state| {
             let members = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             let masters = members.count();
             (
@@ -25,7 +25,7 @@ impl Authority {
                 self.vault.reseal(state, &drawn),
             )
         });
-        let replaces = own.ok_or(ClusterKeysError::NotYet)?;
+        let replaces = current_ca.ok_or(ClusterKeysError::NotYet)?;
         let secrets = resealed?;
         // Give the other masters copies before using the new key, so that they can decrypt the data
         // if the leader is lost.

@@ -25,7 +25,7 @@ pub(super) fn fetch(update: &AppUpdate, errors: &mut Vec<FieldError>) -> Option<
 fn of_uri(uri: &str) -> Fetch {
     Fetch {
         uri: uri.to_string(),
-        extract: ARCHIVES.iter().any(|ending| uri.ends_with(ending)),
+        extract: ARCHIVES.iter().any(|suffix| uri.ends_with(suffix)),
         executable: false,
         cache: false,
         dest_path: None,

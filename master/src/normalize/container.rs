@@ -21,7 +21,7 @@ pub(super) fn resolve(
         errors.push(FieldError::new("/ipAddress", message));
     }
     let container = match &update.container {
-        Field::Given(given) => Some(canonical(given, errors)),
+        Field::Given(requested) => Some(canonical(requested, errors)),
         Field::Absent => base.and_then(|b| b.container.clone()),
     };
     match discovery.filter(|ports| !ports.is_empty() && !is_docker) {
@@ -41,24 +41,24 @@ fn empty() -> Container {
     }
 }
 
-fn canonical(given: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Container {
-    let legacy = given.docker.as_ref().and_then(|d| d.port_mappings.as_ref());
-    let canonical = given.port_mappings.as_ref();
+fn canonical(update: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Container {
+    let legacy = update.docker.as_ref().and_then(|d| d.port_mappings.as_ref());
+    let canonical = update.port_mappings.as_ref();
     let filled = |mappings: Option<&Vec<PortMapping>>| mappings.is_some_and(|m| !m.is_empty());
     if filled(legacy) && filled(canonical) {
         let message = "cannot specify both portMappings and docker.portMappings";
         errors.push(FieldError::new("/container", message));
     }
     let mappings = if filled(canonical) { canonical } else { legacy.or(canonical) };
-    if let Some(docker) = &given.docker {
-        reject_unsupported(given.kind, docker, errors);
+    if let Some(docker) = &update.docker {
+        reject_unsupported(update.kind, docker, errors);
     }
     Container {
-        kind: given.kind,
-        docker: given.docker.as_ref().map(image),
+        kind: update.kind,
+        docker: update.docker.as_ref().map(image),
         port_mappings: mappings.cloned(),
-        volumes: given.volumes.clone(),
-        linux_info: given.linux_info.clone(),
+        volumes: update.volumes.clone(),
+        linux_info: update.linux_info.clone(),
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) fn drop_mappings(container: &mut Container, keeps: bool) {
 pub(super) fn with_mappings(
     container: Option<Container>,
     is_bridge: bool,
-    wanted: usize,
+    count: usize,
 ) -> Container {
     let mut container = container.unwrap_or_else(empty);
     let default = || PortMapping {
@@ -139,7 +139,7 @@ pub(super) fn with_mappings(
     let mappings = container
         .port_mappings
         .get_or_insert_with(|| vec![PortMapping { name: Some("default".into()), ..default() }]);
-    while mappings.len() < wanted {
+    while mappings.len() < count {
         mappings.push(default());
     }
     if is_bridge {

@@ -32,13 +32,13 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
     }
     let usual = default_upgrade(app);
     match (update.upgrade.given(), base) {
-        (Some(given), _) => app.upgrade = upgrade(given),
+        (Some(requested), _) => app.upgrade = upgrade(requested),
         // Keep a customized strategy. A default strategy follows changes in the kind of app.
         (None, Some(base)) if base.upgrade != default_upgrade(base) => {}
         (None, _) => app.upgrade = usual,
     }
     match (update.unreachable.given(), base) {
-        (Some(given), _) => app.unreachable = *given,
+        (Some(requested), _) => app.unreachable = *requested,
         (None, Some(base)) if base.unreachable != default_unreachable(base) => {}
         (None, _) => app.unreachable = default_unreachable(app),
     }
@@ -61,9 +61,9 @@ fn default_unreachable(app: &App) -> UnreachableStrategy {
 }
 
 /// Builds a complete strategy from the request. Omitted keys get Marathon's standard defaults.
-fn upgrade(given: &UpgradeUpdate) -> UpgradeStrategy {
+fn upgrade(update: &UpgradeUpdate) -> UpgradeStrategy {
     UpgradeStrategy {
-        min_health_ppm: given.min_health_ppm.unwrap_or(UPGRADE_DEFAULT.min_health_ppm),
-        max_over_ppm: given.max_over_ppm.unwrap_or(UPGRADE_DEFAULT.max_over_ppm),
+        min_health_ppm: update.min_health_ppm.unwrap_or(UPGRADE_DEFAULT.min_health_ppm),
+        max_over_ppm: update.max_over_ppm.unwrap_or(UPGRADE_DEFAULT.max_over_ppm),
     }
 }

@@ -45,13 +45,13 @@ pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldErro
 /// # Errors
 /// An error at the operation's key, if the request also has other keys.
 pub fn check_exclusive(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
-    let orders =
+    let exclusive_keys =
         [("/scaleBy", update.scale_by_ppm.is_given()), ("/version", update.version.is_given())];
-    if update.has_only_exclusive_key() || orders.iter().all(|(_, given)| !given) {
+    if update.has_only_exclusive_key() || exclusive_keys.iter().all(|(_, present)| !present) {
         return Ok(());
     }
-    let given = orders.iter().filter(|(_, given)| *given);
-    Err(given.map(|(path, _)| FieldError::new(*path, NOT_EXCLUSIVE)).collect())
+    let present = exclusive_keys.iter().filter(|(_, present)| *present);
+    Err(present.map(|(path, _)| FieldError::new(*path, NOT_EXCLUSIVE)).collect())
 }
 
 /// Returns the changes that apply the definition in `update` to group `id`.
@@ -102,10 +102,10 @@ impl<'a> Walk<'a> {
     }
 
     fn group(&mut self, update: &GroupUpdate, id: &GroupId, path: &str) {
-        let known = self.current.groups.get(id).map(|record| record.dependencies.clone());
+        let existing = self.current.groups.get(id).map(|record| record.dependencies.clone());
         let dependencies = match update.dependencies.given() {
             Some(texts) => self.dependencies(texts, id.as_str(), path),
-            None => known.unwrap_or_default(),
+            None => existing.unwrap_or_default(),
         };
         self.work.groups.push(GroupChange::Put { id: id.clone(), dependencies });
         // Ignore `pods`: they are defined through their own endpoint, and appear here only if the
@@ -139,10 +139,10 @@ impl<'a> Walk<'a> {
     /// Removes the group's direct child apps that the request does not define.
     fn remove_others(&mut self, group: &GroupId) {
         let members = self.current.apps_below(group);
-        let gone = members.filter(|(id, app)| {
+        let removed = members.filter(|(id, app)| {
             !app.is_pod() && is_direct(id.as_str(), group) && !self.apps.contains(id.as_str())
         });
-        self.work.apps.extend(gone.map(|(id, _)| AppChange::Remove(id.clone())));
+        self.work.apps.extend(removed.map(|(id, _)| AppChange::Remove(id.clone())));
     }
 
     /// Resolves an app or pod id. Records an error and returns `None` if the id is invalid or
@@ -173,8 +173,8 @@ impl<'a> Walk<'a> {
     }
 
     fn put(&mut self, app: App) {
-        let known = self.current.apps.contains_key(&app.id);
-        let change = if known { AppChange::Update } else { AppChange::Create };
+        let exists = self.current.apps.contains_key(&app.id);
+        let change = if exists { AppChange::Update } else { AppChange::Create };
         self.work.apps.push(change(app));
     }
 
@@ -238,16 +238,16 @@ impl<'a> Walk<'a> {
                 Err(error) => self.fail(&path, error),
             }
         }
-        let gone = self.current.groups_below(group).map(|(id, _)| id);
+        let removed = self.current.groups_below(group).map(|(id, _)| id);
         // An app in the request may be inside a group that the request does not list.
-        let kept = |id: &GroupId| {
+        let is_retained = |id: &GroupId| {
             let prefix = id.prefix();
             let group = listed.iter().any(|l| l == id || l.0.starts_with(&prefix));
             group || self.apps.iter().any(|app| app.starts_with(&prefix))
         };
-        let gone: Vec<GroupId> =
-            gone.filter(|id| is_direct(id.as_str(), group) && !kept(id)).cloned().collect();
-        self.work.groups.extend(gone.into_iter().map(GroupChange::Remove));
+        let removed: Vec<GroupId> =
+            removed.filter(|id| is_direct(id.as_str(), group) && !is_retained(id)).cloned().collect();
+        self.work.groups.extend(removed.into_iter().map(GroupChange::Remove));
     }
 
     fn check_kinds(&mut self, id: &str, path: &str) {
@@ -285,9 +285,9 @@ pub fn scale(
     let mut work = GroupChanges::default();
     let mut broken = Vec::new();
     for (_, app) in current.apps_below(id).filter(|(_, app)| !app.is_pod()) {
-        let wanted = (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
-        let wanted = u64::try_from(wanted).unwrap_or(u64::MAX).min(INSTANCES_MAX);
-        let instances = u32::try_from(wanted).unwrap_or(u32::MAX);
+        let desired = (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
+        let desired = u64::try_from(desired).unwrap_or(u64::MAX).min(INSTANCES_MAX);
+        let instances = u32::try_from(desired).unwrap_or(u32::MAX);
         let scaled = App { instances, ..app.clone() };
         for violation in validate::validate(&scaled) {
             broken.push(Violation::new("/scaleBy", format!("{}: {}", app.id, violation.message)));
@@ -301,17 +301,17 @@ pub fn scale(
 /// Returns the changes that restore everything below `id` to its state in `earlier`.
 pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
     let mut work = GroupChanges::default();
-    let own = |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
+    let own_entry = |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
     let below = |group: &Group| -> Vec<(GroupId, Vec<AppId>)> {
         let all = group.groups_below(id).map(|(id, r)| (id.clone(), r.dependencies.clone()));
-        own(group).into_iter().chain(all).collect()
+        own_entry(group).into_iter().chain(all).collect()
     };
-    let kept: Vec<(GroupId, Vec<AppId>)> = below(earlier);
+    let retained: Vec<(GroupId, Vec<AppId>)> = below(earlier);
     // Removals first: removing a group also removes its apps, and some of them may block a restored
     // path.
-    let gone = below(current).into_iter().filter(|(id, _)| !kept.iter().any(|(k, _)| k == id));
+    let removed_groups = below(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
     let mut removed: Vec<GroupId> = Vec::new();
-    for (group, _) in gone {
+    for (group, _) in removed_groups {
         if !removed.iter().any(|above| group.0.starts_with(&above.prefix())) {
             removed.push(group);
         }
@@ -323,12 +323,12 @@ pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
         }
     }
     for (app_id, app) in earlier.apps_below(id) {
-        let known = current.apps.contains_key(app_id);
-        let change = if known { AppChange::Update } else { AppChange::Create };
+        let exists = current.apps.contains_key(app_id);
+        let change = if exists { AppChange::Update } else { AppChange::Create };
         work.apps.push(change(app.clone()));
     }
     work.groups.extend(removed.into_iter().map(GroupChange::Remove));
     let put = |(id, dependencies)| GroupChange::Put { id, dependencies };
-    work.groups.extend(kept.into_iter().map(put));
+    work.groups.extend(retained.into_iter().map(put));
     work
 }

@@ -41,7 +41,7 @@ pub enum Dialect {
     Native,
 }
 
-/// Parses a job. Without a schedule or parents, it only runs on demand. `known` looks up an
+/// Parses a job. Without a schedule or parents, it only runs on demand. `existing` looks up an
 /// existing job with the same name.
 ///
 /// # Errors
@@ -50,18 +50,18 @@ pub fn job(
     body: &Value,
     dialect: Dialect,
     now: Time,
-    known: impl Fn(&JobName) -> Option<Arc<JobRecord>>,
+    existing: impl Fn(&JobName) -> Option<Arc<JobRecord>>,
 ) -> Result<JobRequest, Vec<FieldError>> {
     let Some(object) = body.as_object() else {
         return Err(vec![FieldError::new("/", "must be a single job object")]);
     };
     let mut read = Reader { object, errors: Vec::new() };
-    let known =
-        known(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
+    let existing =
+        existing(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
     // An existing job keeps its name, even if this dialect would not allow it.
-    let name = known
+    let name = existing
         .as_ref()
-        .map_or_else(|| read.name(dialect == Dialect::Chronos2), |known| known.job.name.clone());
+        .map_or_else(|| read.name(dialect == Dialect::Chronos2), |existing| existing.job.name.clone());
     let shell = read.flag("shell", true);
     let command = read.text("command");
     let arguments = read.texts("arguments");
@@ -69,13 +69,13 @@ pub fn job(
     let late_ms = read.period("epsilon", LATE_MS);
     // Runs that were due before the job was created do not count as missed, unless they are within
     // `epsilon`.
-    let kept = known.as_ref().and_then(|record| same_schedule(record, object, dialect));
-    let begins = match known.is_some() && !(kept.is_none() && starts_now(object)) {
+    let retained_schedule = existing.as_ref().and_then(|record| same_schedule(record, object, dialect));
+    let begins = match existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
         true => now,
         false => Time(now.0.saturating_sub(late_ms.max(1))),
     };
-    let resumes = kept.is_some() && known.as_ref().is_some_and(|known| !known.runs.is_empty());
-    let (trigger, mut next, left) = read.trigger(kept, now, begins);
+    let resumes = retained_schedule.is_some() && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
+    let (trigger, mut next, left) = read.trigger(retained_schedule, now, begins);
     if let (Trigger::Schedule(schedule), true) = (&trigger, resumes) {
         next = next.and(schedule.next_after(now));
     }
@@ -125,12 +125,12 @@ pub fn with_arguments(job: &Job, arguments: &str) -> App {
     let mut app = (*job.app).clone();
     // Shell commands need no splitting, because the shell parses the quotes.
     let quoted = if job.shell { None } else { shlex::split(arguments) };
-    let words = quoted.unwrap_or_else(|| {
-        let words = arguments.split_whitespace().map(str::to_string);
-        if job.shell { vec![arguments.trim().to_string()] } else { words.collect() }
+    let parsed_args = quoted.unwrap_or_else(|| {
+        let parsed_args = arguments.split_whitespace().map(str::to_string);
+        if job.shell { vec![arguments.trim().to_string()] } else { parsed_args.collect() }
     });
-    let has_image = app.container.as_ref().is_some_and(|one| one.docker.is_some());
-    let (cmd, args) = invocation(&job.command, job.shell, &words, has_image);
+    let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
+    let (cmd, args) = invocation(&job.command, job.shell, &parsed_args, has_image);
     (app.cmd, app.args) = (cmd, args);
     app
 }
@@ -147,11 +147,11 @@ fn invocation(
     let fetched = command_url(command, shell)
         .map(|url| command.replacen(url, &format!("\"$MESOS_SANDBOX/{FETCHED_COMMAND}\""), 1));
     let command = Some(fetched.as_deref().unwrap_or(command)).filter(|command| !command.is_empty());
-    let arguments = arguments.iter().map(String::as_str).filter(|word| !shell || !word.is_empty());
-    let given = command.into_iter().chain(arguments);
+    let arguments = arguments.iter().map(String::as_str).filter(|arg| !shell || !arg.is_empty());
+    let parts = command.into_iter().chain(arguments);
     match shell {
         true => {
-            let mut line = given.collect::<Vec<_>>().join(" ");
+            let mut line = parts.collect::<Vec<_>>().join(" ");
             // App validation rejects a one-character command, and a trailing space is harmless.
             if line.chars().count() == 1 {
                 line.push(' ');
@@ -159,8 +159,8 @@ fn invocation(
             (Some(line).filter(|line| !line.is_empty() || !has_image), None)
         }
         false => {
-            let words: Vec<String> = given.map(str::to_string).collect();
-            (None, Some(words).filter(|words| !words.is_empty()))
+            let args: Vec<String> = parts.map(str::to_string).collect();
+            (None, Some(args).filter(|args| !args.is_empty()))
         }
     }
 }
@@ -257,20 +257,20 @@ fn same_schedule(
     object: &Map<String, Value>,
     dialect: Dialect,
 ) -> Option<Schedule> {
-    let Trigger::Schedule(known) = &record.job.trigger else { return None };
+    let Trigger::Schedule(schedule) = &record.job.trigger else { return None };
     let text = |key: &str| object.get(key).and_then(Value::as_str).unwrap_or_default().trim();
-    let as_shown = text("schedule") == known.to_text(record.next, record.left)
-        && text("scheduleTimeZone") == known.zone;
+    let as_shown = text("schedule") == schedule.to_text(record.next, record.left)
+        && text("scheduleTimeZone") == schedule.zone;
     let written: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
     let same = |key: &str| written.get(key) == object.get(key);
     // Chronos clients resubmit a finite schedule to run the job again.
-    let anew = dialect != Dialect::Native && known.times.is_some();
-    (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| known.clone())
+    let anew = dialect != Dialect::Native && schedule.times.is_some();
+    (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| schedule.clone())
 }
 
 /// Returns the fields to store verbatim, most of which responses echo.
 fn verbatim_fields(object: &Map<String, Value>) -> Map<String, Value> {
-    let named = [
+    let field_names = [
         "container",
         "constraints",
         "environmentVariables",
@@ -281,9 +281,9 @@ fn verbatim_fields(object: &Map<String, Value>) -> Map<String, Value> {
         "scheduleTimeZone",
         "maxDisconnectSeconds",
     ];
-    let keys = named.iter().chain(&PASSTHROUGH_FIELDS);
-    let given = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
-    let mut all: Map<String, Value> = given.filter(|(_, value)| !value.is_null()).collect();
+    let keys = field_names.iter().chain(&PASSTHROUGH_FIELDS);
+    let present = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
+    let mut all: Map<String, Value> = present.filter(|(_, value)| !value.is_null()).collect();
     // Chronos clients do not expect a `docker` object in a container.
     if let Some(container) = all.get_mut("container").and_then(Value::as_object_mut)
         && let Some(Value::Object(docker)) = container.remove("docker")
@@ -308,7 +308,7 @@ mod tests {
         let JobRequest { job: first, next, left, counts } =
             job(&body, Dialect::Chronos2, now, |_| None).expect("a job");
         let (succeeded_parents, runs) = Default::default();
-        let known = Arc::new(JobRecord {
+        let existing = Arc::new(JobRecord {
             job: first,
             next,
             left,
@@ -317,9 +317,9 @@ mod tests {
             runs,
             skips: <_>::default(),
         });
-        let shown = json!(JobView::of(&known));
-        assert_eq!(shown["schedule"], "R/2027-02-28T00:00:00.000Z/P1M");
-        let again = job(&shown, Dialect::Native, now, |_| Some(known.clone())).expect("a job");
-        assert_eq!((&again.job.trigger, again.next, again.left), (&known.job.trigger, next, left));
+        let displayed = json!(JobView::of(&existing));
+        assert_eq!(displayed["schedule"], "R/2027-02-28T00:00:00.000Z/P1M");
+        let again = job(&displayed, Dialect::Native, now, |_| Some(existing.clone())).expect("a job");
+        assert_eq!((&again.job.trigger, again.next, again.left), (&existing.job.trigger, next, left));
     }
 }

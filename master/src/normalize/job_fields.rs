@@ -90,33 +90,33 @@ pub fn unknown(body: &Value) -> Vec<FieldError> {
     let outer =
         unknown_fields(container, "/container", "a job's container", &[&CONTAINER, &["docker"]]);
     let inner = unknown_fields(docker, "/container/docker", "a job's container", &[&CONTAINER]);
-    let items = LISTS.into_iter().flat_map(|(path, known)| {
+    let items = LISTS.into_iter().flat_map(|(path, valid_fields)| {
         let items = body.pointer(path).and_then(Value::as_array).into_iter().flatten().enumerate();
         items.flat_map(move |(at, item)| {
-            unknown_fields(Some(item), &format!("{path}({at})"), "this item", &[known])
+            unknown_fields(Some(item), &format!("{path}({at})"), "this item", &[valid_fields])
         })
     });
     job.into_iter().chain(outer).chain(inner).chain(items).collect()
 }
 
-/// Returns an error for each field of an object that is not in `known`.
+/// Returns an error for each field of an object that is not in `valid_fields`.
 fn unknown_fields(
     object: Option<&Value>,
     path: &str,
     whose: &str,
-    known: &[&[&str]],
+    valid_fields: &[&[&str]],
 ) -> Vec<FieldError> {
-    let known: Vec<&str> = known.concat();
+    let valid_fields: Vec<&str> = valid_fields.concat();
     let names = object.and_then(Value::as_object).into_iter().flat_map(Map::keys);
-    let told = |name: &String| {
+    let to_error = |name: &String| {
         let of_apps =
-            APP_EQUIVALENTS.iter().find(|(theirs, _)| theirs == name).map(|(_, own)| *own);
-        let near = of_apps.or_else(|| closest_match(name, known.iter().copied()));
-        let end = match near.filter(|near| known.contains(near) || of_apps.is_some()) {
-            Some(near) => format!("did you mean {near}?"),
-            None => format!("valid fields: {}", known.join(", ")),
+            APP_EQUIVALENTS.iter().find(|(theirs, _)| theirs == name).map(|(_, equivalent)| *equivalent);
+        let suggestion = of_apps.or_else(|| closest_match(name, valid_fields.iter().copied()));
+        let hint = match suggestion.filter(|suggestion| valid_fields.contains(suggestion) || of_apps.is_some()) {
+            Some(suggestion) => format!("did you mean {suggestion}?"),
+            None => format!("valid fields: {}", valid_fields.join(", ")),
         };
-        FieldError::new(format!("{path}/{name}"), format!("{whose} has no such field; {end}"))
+        FieldError::new(format!("{path}/{name}"), format!("{whose} has no such field; {hint}"))
     };
-    names.filter(|name| !known.contains(&name.as_str())).map(told).collect()
+    names.filter(|name| !valid_fields.contains(&name.as_str())).map(to_error).collect()
 }

@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
 
     pub fn trigger(
         &mut self,
-        kept: Option<Schedule>,
+        retained_schedule: Option<Schedule>,
         now: Time,
         begins: Time,
     ) -> (Trigger, Option<Time>, Option<u32>) {
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         if schedule.trim().is_empty() {
             return (Trigger::Request, None, None);
         }
-        match kept.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
+        match retained_schedule.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
             Ok(read) => {
                 let begins = match &read.rule {
                     Rule::Every { .. } => begins,
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
                     _ => "schedule",
                 };
                 let text = error.to_string();
-                let text = text.split_once(": ").filter(|(named, _)| *named == field);
+                let text = text.split_once(": ").filter(|(prefix, _)| *prefix == field);
                 self.add_error(
                     field,
                     text.map_or_else(|| error.to_string(), |(_, rest)| rest.into()),
@@ -195,14 +195,14 @@ impl<'a> Reader<'a> {
         };
         let docker = container.get("docker");
         let get = |key: &str| {
-            let own = container.get(key).filter(|value| !value.is_null());
-            own.or_else(|| docker?.get(key).filter(|value| !value.is_null()))
+            let direct = container.get(key).filter(|value| !value.is_null());
+            direct.or_else(|| docker?.get(key).filter(|value| !value.is_null()))
         };
         let Some(image) = get("image").filter(|image| image.as_str() != Some("")) else {
             let is_empty = |value: &Value| value.is_null() || value == "" || value == &json!([]);
             if !container.values().all(is_empty) {
-                let told = "is missing. Omit the container to run the job directly on the host";
-                self.add_error("container/image", told);
+                let message = "is missing. Omit the container to run the job directly on the host";
+                self.add_error("container/image", message);
             }
             return None;
         };
@@ -229,21 +229,21 @@ impl<'a> Reader<'a> {
     pub fn fetch(&mut self) -> Value {
         let uris = self.texts("uris").into_iter();
         let uris = uris.map(|uri| json!({ "uri": uri, "extract": true }));
-        let named = |one: &Value| {
-            let mut one = one.clone();
-            if let Some(object) = one.as_object_mut()
+        let rename_output_file = |entry: &Value| {
+            let mut entry = entry.clone();
+            if let Some(object) = entry.as_object_mut()
                 && let Some(file) = object.remove("output_file")
             {
                 object.insert("destPath".into(), file);
             }
-            one
+            entry
         };
-        let fetch = self.items("fetch").iter().map(named);
+        let fetch = self.items("fetch").iter().map(rename_output_file);
         // Jobs exported from Chronos list the same files in both fields.
         let mut all: Vec<Value> = fetch.collect();
-        let uri = |one: &Value| one.get("uri").cloned();
+        let uri = |entry: &Value| entry.get("uri").cloned();
         let more: Vec<Value> =
-            uris.filter(|own| !all.iter().any(|other| uri(other) == uri(own))).collect();
+            uris.filter(|candidate| !all.iter().any(|other| uri(other) == uri(candidate))).collect();
         all.extend(more);
         Value::Array(all)
     }
@@ -251,17 +251,17 @@ impl<'a> Reader<'a> {
     pub fn constraints(&mut self) -> Value {
         let mut read = Vec::new();
         for rule in self.items("constraints") {
-            let words: Vec<&str> =
+            let parts: Vec<&str> =
                 rule.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-            match words.as_slice() {
+            match parts.as_slice() {
                 [field, operator, value] => {
                     let operator = operator.to_ascii_uppercase();
                     let operator = if operator == "EQUALS" { "IS".into() } else { operator };
                     read.push(json!([field, operator, value]));
                 }
                 _ => {
-                    let told = format!("{rule} must be [attribute, EQUALS|LIKE|UNLIKE, value]");
-                    self.add_error("constraints", told);
+                    let message = format!("{rule} must be [attribute, EQUALS|LIKE|UNLIKE, value]");
+                    self.add_error("constraints", message);
                 }
             }
         }
@@ -272,9 +272,9 @@ impl<'a> Reader<'a> {
     /// `{"secret": "name"}`.
     pub fn environment(&mut self) -> (Map<String, Value>, Map<String, Value>) {
         let (mut env, mut secrets) = (Map::new(), Map::new());
-        let pairs = self.items("environmentVariables").iter().map(|one| {
-            let name = one.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
-            name.zip(one.get("value"))
+        let pairs = self.items("environmentVariables").iter().map(|variable| {
+            let name = variable.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
+            name.zip(variable.get("value"))
         });
         for pair in pairs {
             let Some((name, value)) = pair else {

@@ -157,16 +157,16 @@ fn grouped(errors: Vec<FieldError>) -> Vec<FieldError> {
     let mut out: Vec<FieldError> = Vec::new();
     for error in errors {
         match out.iter_mut().find(|e| e.path == error.path) {
-            Some(known) => known.errors.extend(error.errors),
+            Some(existing) => existing.errors.extend(error.errors),
             None => out.push(error),
         }
     }
     out
 }
 
-/// Overwrites `place` if the field is set. An absent or null field leaves it unchanged.
-fn assign<T: Clone>(field: &Field<T>, place: &mut T) {
+/// Overwrites `target` if the field is set. An absent or null field leaves it unchanged.
+fn assign<T: Clone>(field: &Field<T>, target: &mut T) {
     if let Some(value) = field.given() {
-        place.clone_from(value);
+        target.clone_from(value);
     }
 }

@@ -35,9 +35,9 @@ pub(super) fn resolve(
     errors: &mut Vec<FieldError>,
 ) -> Networking {
     reject_conflicting_fields(update, errors);
-    let (spoken, said) = requested_networks(update, errors);
+    let (spoken, requested) = requested_networks(update, errors);
     let networks =
-        said.or_else(|| base.map(|b| b.networks.clone())).unwrap_or_else(|| vec![Network::Host]);
+        requested.or_else(|| base.map(|b| b.networks.clone())).unwrap_or_else(|| vec![Network::Host]);
     let is_host = networks.iter().all(|n| matches!(n, Network::Host));
     let definitions = definitions(update);
     let is_canonical = spoken == NetworkSyntax::Canonical
@@ -57,8 +57,8 @@ pub(super) fn resolve(
         container
     } else {
         let is_bridge = networks.contains(&Network::Bridge);
-        let wanted = definitions.as_ref().map_or(0, Vec::len);
-        Some(container::with_mappings(container, is_bridge, wanted))
+        let port_count = definitions.as_ref().map_or(0, Vec::len);
+        Some(container::with_mappings(container, is_bridge, port_count))
     };
     let port_definitions = match definitions {
         _ if !is_host => Vec::new(),

@@ -36,15 +36,15 @@ impl Peers {
         let mut addresses = self.links.directory().changes();
         loop {
             addresses.mark_unchanged();
-            let led = leadership.borrow_and_update().leader.is_some();
+            let has_leader = leadership.borrow_and_update().leader.is_some();
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.round(&endpoint) => {}
             }
             // A node that the cluster has rejected uses the longer interval.
-            let wanted = endpoint.dismissal().borrow().is_none();
-            let pause = if led || !wanted { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
-            let news = async {
+            let is_member = endpoint.dismissal().borrow().is_none();
+            let pause = if has_leader || !is_member { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
+            let changed = async {
                 tokio::select! {
                     _ = addresses.changed() => {}
                     _ = leadership.changed() => {}
@@ -54,18 +54,18 @@ impl Peers {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
-                () = news => {}
+                () = changed => {}
             }
         }
     }
 
     async fn round(&self, endpoint: &Endpoint) {
-        let places = self.links.directory().masters();
-        let known: BTreeSet<NodeId> =
-            places.iter().filter_map(|(id, _)| id.clone()).filter(|id| *id != self.own).collect();
-        let seeds = places.iter().filter(|(id, _)| id.is_none()).map(|(_, address)| *address);
+        let masters = self.links.directory().masters();
+        let known_ids: BTreeSet<NodeId> =
+            masters.iter().filter_map(|(id, _)| id.clone()).filter(|id| *id != self.own).collect();
+        let seeds = masters.iter().filter(|(id, _)| id.is_none()).map(|(_, address)| *address);
         let strangers = join_all(seeds.map(|address| self.identify(endpoint, address)));
-        tokio::join!(join_all(known.iter().map(|id| self.hello(id))), strangers);
+        tokio::join!(join_all(known_ids.iter().map(|id| self.hello(id))), strangers);
     }
 
     /// Identifies the node at an unknown address.
@@ -85,8 +85,8 @@ impl Peers {
         let request = PeerRequest::Greet { sightings: directory.gossip(node) };
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(node, &request)).await {
             Ok(Ok(PeerReply::Greeted { sightings, .. })) => {
-                let others = sightings.iter().filter(|seen| seen.node_id != self.own);
-                others.for_each(|seen| directory.record_gossip(seen));
+                let others = sightings.iter().filter(|observation| observation.node_id != self.own);
+                others.for_each(|observation| directory.record_gossip(observation));
             }
             Ok(Ok(_)) => tracing::debug!(node_id = %node, "unexpected response to greeting"),
             Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "failed to greet master"),

@@ -44,16 +44,16 @@ impl Peers {
                 continue;
             }
             let leader = leadership.borrow().leader.clone();
-            let kept = tokio::select! {
+            let result = tokio::select! {
                 () = stop.cancelled() => return,
-                kept = self.fetch_copy(store, vault, propose, leader) => kept,
+                result = self.fetch_copy(store, vault, propose, leader) => result,
             };
             // Do not retry on every state change, because a master that is catching up sees
             // thousands.
             tokio::select! {
                 () = stop.cancelled() => return,
                 goes_on = wait_for_copy(store, vault, &mut changes) => if !goes_on { return },
-                () = tokio::time::sleep(if kept { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
+                () = tokio::time::sleep(if result { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
             }
         }
     }
@@ -67,7 +67,7 @@ impl Peers {
         bytes: &Secret,
     ) -> BTreeMap<NodeId, Sealed> {
         let masters = others(store, &self.own);
-        let asked = masters.into_iter().map(|node| async move {
+        let requests = masters.into_iter().map(|node| async move {
             let request = PeerRequest::SealKey { id: id.to_string(), key: bytes.clone() };
             match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(&node, &request)).await {
                 Ok(Ok(PeerReply::Copy(copy))) => Some((node, copy)),
@@ -77,7 +77,7 @@ impl Peers {
                 }
             }
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Fetches the key and submits an encrypted copy. Returns whether the leader has stored it.
@@ -112,8 +112,8 @@ impl Peers {
         let masters = others(store, &self.own);
         let first = leader.filter(|id| **id != self.own).into_iter();
         for node in first.chain(masters.iter().filter(|id| Some(*id) != leader)) {
-            let asked = self.request(node, &PeerRequest::DataKey);
-            match tokio::time::timeout(RESPONSE_TIMEOUT, asked).await {
+            let request = self.request(node, &PeerRequest::DataKey);
+            match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
                 Ok(Ok(PeerReply::DataKey(Some(key)))) => return Some(key),
                 Ok(Ok(other)) => {
                     tracing::debug!(node_id = %node, ?other, "master did not provide the data key")

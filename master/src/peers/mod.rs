@@ -32,14 +32,14 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(own: NodeId, links: Arc<Links>, callers: Arc<Callers>) -> Self {
-        Self { own, links, callers, last_responses: Mutex::default() }
+    pub fn new(local_id: NodeId, links: Arc<Links>, callers: Arc<Callers>) -> Self {
+        Self { own: local_id, links, callers, last_responses: Mutex::default() }
     }
 
     /// Returns the masters that responded within `time`.
     pub fn responded_within(&self, time: Duration) -> Vec<NodeId> {
-        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
+        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        responses.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns this master's id.
@@ -48,8 +48,8 @@ impl Peers {
     }
 
     /// Records that another master has rejected this node.
-    pub fn record_dismissal(&self, dismissal: Dismissal) {
-        self.links.endpoint().set_dismissal(Some(dismissal));
+    pub fn record_dismissal(&self, rejection: Dismissal) {
+        self.links.endpoint().set_dismissal(Some(rejection));
     }
 
     /// Sends one request to another master.
@@ -61,22 +61,22 @@ impl Peers {
         node: &NodeId,
         request: &PeerRequest,
     ) -> Result<PeerReply, LinkError> {
-        let asked = RequestEnvelope { life: self.links.endpoint().incarnation(), request };
-        let answered = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &asked).await;
-        let ResponseEnvelope { life, level, reply } = answered.inspect_err(|error| {
-            if let LinkError::Dismissal { dismissal, .. } = error {
-                self.links.endpoint().set_dismissal(Some(*dismissal));
+        let envelope = RequestEnvelope { life: self.links.endpoint().incarnation(), request };
+        let response = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &envelope).await;
+        let ResponseEnvelope { life: incarnation, level, reply } = response.inspect_err(|error| {
+            if let LinkError::Dismissal { dismissal: rejection, .. } = error {
+                self.links.endpoint().set_dismissal(Some(*rejection));
             }
         })?;
         let link = self.links.get_or_connect(node, Alpn::Raft).await?;
-        if !self.callers.accept_incarnation(node, life, &link).await {
-            let dismissal = Dismissal::Cloned;
-            dismissal.close(&link);
+        if !self.callers.accept_incarnation(node, incarnation, &link).await {
+            let rejection = Dismissal::Cloned;
+            rejection.close(&link);
             let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });
         }
-        let mut heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.insert(node.clone(), (Instant::now(), level));
+        let mut responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        responses.insert(node.clone(), (Instant::now(), level));
         Ok(reply)
     }
 }
@@ -84,7 +84,7 @@ impl Peers {
 impl PeerLink for Peers {
     fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a> {
         Box::pin(async move {
-            let asked = match &request {
+            let request_kind = match &request {
                 RaftRequest::Append(_) => "append",
                 RaftRequest::Vote(_) => "vote",
                 RaftRequest::Snapshot(_) => "snapshot",
@@ -96,29 +96,29 @@ impl PeerLink for Peers {
                 Ok(PeerReply::Refused(reason)) => {
                     Err(PeerError::Call { peer: peer.clone(), source: reason.into() })
                 }
-                Ok(_) => Err(PeerError::WrongReply { peer: peer.clone(), asked }),
+                Ok(_) => Err(PeerError::WrongReply { peer: peer.clone(), asked: request_kind }),
                 Err(error) => Err(PeerError::Call { peer: peer.clone(), source: error.into() }),
             }
         })
     }
 }
 
-/// Returns the masters other than `own`, according to this master's state.
-fn others(store: &Store, own: &NodeId) -> Vec<NodeId> {
+/// Returns the masters other than `local_id`, according to this master's state.
+fn others(store: &Store, local_id: &NodeId) -> Vec<NodeId> {
     store.read(|state| {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
-        masters.filter(|node| node.id != *own).map(|node| node.id.clone()).collect()
+        masters.filter(|node| node.id != *local_id).map(|node| node.id.clone()).collect()
     })
 }
 
 impl PeerContacts for Peers {
     fn last_contact(&self, node: &NodeId) -> Option<Instant> {
-        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.get(node).map(|(at, _)| *at)
+        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        responses.get(node).map(|(at, _)| *at)
     }
 
     fn level(&self, node: &NodeId) -> u32 {
-        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.get(node).map_or(0, |(_, level)| *level)
+        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        responses.get(node).map_or(0, |(_, level)| *level)
     }
 }

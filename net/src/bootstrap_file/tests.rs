@@ -10,21 +10,21 @@ fn text(file: &BootstrapFile) -> String {
 
 #[test]
 fn a_bootstrap_file_round_trips() {
-    let made = BootstrapFile::generate("home").expect("mints");
+    let generated = BootstrapFile::generate("home").expect("mints");
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("any name.at all");
-    let written = text(&made);
+    let written = text(&generated);
     assert!(written.contains("exactly ONE node") && written.contains("\"home\""), "{written}");
     std::fs::write(&path, &written).expect("writes");
     let read = BootstrapFile::read(&path).expect("reads");
-    assert_eq!((&read.name, &read.cluster_id), (&made.name, &made.cluster_id));
-    assert_eq!(read.ca.certificate(), made.ca.certificate());
-    assert_eq!(read.ca.private_key(), made.ca.private_key());
-    assert!(read.token == made.token && read.cluster_id.len() == 36);
+    assert_eq!((&read.name, &read.cluster_id), (&generated.name, &generated.cluster_id));
+    assert_eq!(read.ca.certificate(), generated.ca.certificate());
+    assert_eq!(read.ca.private_key(), generated.ca.private_key());
+    assert!(read.token == generated.token && read.cluster_id.len() == 36);
     // Windows line endings are accepted.
     parsed(&written.replace('\n', "\r\n")).expect("whole");
     let other = BootstrapFile::generate("home").expect("mints");
-    assert!(other.cluster_id != made.cluster_id && other.token != made.token);
+    assert!(other.cluster_id != generated.cluster_id && other.token != generated.token);
 }
 
 /// This format must stay readable, because users keep bootstrap files on SD cards.
@@ -59,34 +59,34 @@ fn errors_name_the_file_the_problem_and_the_fix() {
         (good.replace(&format!("{key}\n"), ""), "it has no key"),
     ];
     for (text, want) in cases {
-        let said = parsed(&text).err().expect(want).to_string();
-        assert!(said.contains(want) && said.contains("/boot/f"), "{want}: {said}");
-        assert!(said.contains("copy it again") || said.contains("Upgrade bramble"), "{said}");
+        let error = parsed(&text).err().expect(want).to_string();
+        assert!(error.contains(want) && error.contains("/boot/f"), "{want}: {error}");
+        assert!(error.contains("copy it again") || error.contains("Upgrade bramble"), "{error}");
     }
     let mut bytes = good.into_bytes();
     bytes[200] = 0xff;
-    let said = BootstrapFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
-    assert!(said.contains("not valid UTF-8"), "{said}");
-    let said = BootstrapFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
-    assert!(said.contains("/nowhere/f"), "{said}");
+    let error = BootstrapFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
+    assert!(error.contains("not valid UTF-8"), "{error}");
+    let error = BootstrapFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
+    assert!(error.contains("/nowhere/f"), "{error}");
 }
 
 #[test]
 fn fields_from_two_clusters_are_rejected() {
-    let (one, other) = (
+    let (first, other) = (
         BootstrapFile::generate("a").expect("mints"),
         BootstrapFile::generate("a").expect("mints"),
     );
-    let mixed = BootstrapFile { token: other.token, ..one };
-    let said = parsed(&text(&mixed)).err().expect("refused").to_string();
-    assert!(said.contains("fields are inconsistent"), "{said}");
+    let mixed = BootstrapFile { token: other.token, ..first };
+    let error = parsed(&text(&mixed)).err().expect("refused").to_string();
+    assert!(error.contains("fields are inconsistent"), "{error}");
 }
 
 #[test]
 fn names_can_be_file_names() {
     for bad in ["", ".", "..", "a/b", "-x", "a b", "ä", &"x".repeat(64)] {
-        let refused = BootstrapFile::generate(bad);
-        assert!(matches!(refused, Err(BootstrapFileError::Name(_))), "{bad:?}");
+        let result = BootstrapFile::generate(bad);
+        assert!(matches!(result, Err(BootstrapFileError::Name(_))), "{bad:?}");
     }
     for good in ["home", "2nd.floor_a-b", &"x".repeat(63)] {
         BootstrapFile::generate(good).expect(good);

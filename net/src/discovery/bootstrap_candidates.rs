@@ -44,7 +44,7 @@ impl BootstrapCandidate {
     /// bootstrapped wins; otherwise the smaller ID wins. Two candidates never both precede each
     /// other.
     pub fn precedes(&self, other: &BootstrapCandidate) -> bool {
-        let rank = |one: &BootstrapCandidate| (!one.bootstrapped, one.node_id.clone());
+        let rank = |candidate: &BootstrapCandidate| (!candidate.bootstrapped, candidate.node_id.clone());
         rank(self) < rank(other)
     }
 }
@@ -60,15 +60,15 @@ impl Discovery {
     /// When the text does not fit in a DNS record or the daemon has stopped.
     pub async fn announce_candidacy(
         &self,
-        own: &BootstrapCandidate,
+        candidate: &BootstrapCandidate,
         port: u16,
     ) -> Result<AnnouncementGuard, DiscoveryError> {
-        let name = id_digits(&own.node_id).to_string();
+        let name = id_digits(&candidate.node_id).to_string();
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{name}.local.");
-        let founded = if own.bootstrapped { YES } else { "no" };
+        let founded = if candidate.bootstrapped { YES } else { "no" };
         let text =
-            [("cluster", own.cluster.as_str()), ("id", own.node_id.as_str()), ("founded", founded)];
+            [("cluster", candidate.cluster.as_str()), ("id", candidate.node_id.as_str()), ("founded", founded)];
         let service =
             ServiceInfo::new(CANDIDACY_TYPE, &name, &host, "", port, &text[..]).map_err(failed)?;
         self.register(service).await.map_err(failed)
@@ -117,10 +117,10 @@ impl BootstrapCandidates {
         }
     }
 
-    /// Returns a candidate that wins over `own`, if there is one.
-    pub fn ahead_of(&self, own: &BootstrapCandidate) -> Option<&BootstrapCandidate> {
-        let rivals = self.candidates.values().filter(|other| other.cluster == own.cluster);
-        rivals.filter(|other| other.node_id != own.node_id).find(|other| other.precedes(own))
+    /// Returns a candidate that wins over `local`, if there is one.
+    pub fn ahead_of(&self, local: &BootstrapCandidate) -> Option<&BootstrapCandidate> {
+        let rivals = self.candidates.values().filter(|other| other.cluster == local.cluster);
+        rivals.filter(|other| other.node_id != local.node_id).find(|other| other.precedes(local))
     }
 
     /// Checks that the candidates still exist, since a node that lost power cannot withdraw its
@@ -154,10 +154,10 @@ mod tests {
             bootstrapped: founded,
         };
         let all = [stand("a", false), stand("b", false), stand("a1", true), stand("b", true)];
-        for (n, one) in all.iter().enumerate() {
-            assert!(!one.precedes(one));
+        for (n, candidate) in all.iter().enumerate() {
+            assert!(!candidate.precedes(candidate));
             for other in &all[n + 1..] {
-                assert!(one.precedes(other) != other.precedes(one), "{one:?} {other:?}");
+                assert!(candidate.precedes(other) != other.precedes(candidate), "{candidate:?} {other:?}");
             }
         }
         assert!(all[0].precedes(&all[1]), "the smaller ID wins");

@@ -77,10 +77,10 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
     ];
     on_a_host(commands, || async {
         let skip = |name: &str| name.starts_with("skipped");
-        let (one, two) = (Discovery::start(BOTH, skip).await, Discovery::start(BOTH, skip).await);
-        let (one, two) = (one.expect("starts"), two.expect("starts"));
+        let (first, two) = (Discovery::start(BOTH, skip).await, Discovery::start(BOTH, skip).await);
+        let (first, two) = (first.expect("starts"), two.expect("starts"));
         let mut browse = two.browse().await.expect("browses");
-        let announced = one.announce(announcement("pi-7")).await.expect("announces");
+        let announced = first.announce(announcement("pi-7")).await.expect("announces");
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 // The first response may contain only a link-local IPv6 address.
@@ -96,7 +96,7 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
         assert_eq!(found.addresses[0], "192.0.2.7:7443".parse().expect("an address"));
         assert!(found.addresses[1..].iter().all(SocketAddr::is_ipv6), "{:?}", found.addresses);
         drop(announced);
-        one.shutdown().await;
+        first.shutdown().await;
         two.shutdown().await;
         assert!(browse.next().await.is_none(), "the stream ends with its discovery");
     });
@@ -105,17 +105,17 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
 #[test]
 fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
     on_a_host(LAN, || async {
-        for (told, asks) in [(IPV4, BOTH), (BOTH, IPV4)] {
-            let one = Discovery::start(told, |_| false).await.expect("starts");
-            let two = Discovery::start(asks, |_| false).await.expect("starts");
+        for (announcer_addr, browser_addr) in [(IPV4, BOTH), (BOTH, IPV4)] {
+            let first = Discovery::start(announcer_addr, |_| false).await.expect("starts");
+            let two = Discovery::start(browser_addr, |_| false).await.expect("starts");
             let mut browse = two.browse().await.expect("browses");
-            let announced = one.announce(announcement("pi-7")).await.expect("announces");
+            let announced = first.announce(announcement("pi-7")).await.expect("announces");
             let found =
                 tokio::time::timeout(TEST_TIMEOUT, browse.next()).await.expect("found in time");
             let found = found.expect("discovery goes on");
             assert_eq!(found.addresses, ["192.0.2.7:7443".parse().expect("an address")]);
             drop(announced);
-            one.shutdown().await;
+            first.shutdown().await;
             two.shutdown().await;
         }
     });
@@ -124,41 +124,41 @@ fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
 #[test]
 fn bootstrap_candidates_are_discovered_separately_from_nodes() {
     on_a_host(LAN, || async {
-        let (one, two) =
+        let (first, two) =
             (Discovery::start(BOTH, |_| false).await, Discovery::start(BOTH, |_| false).await);
-        let (one, two) = (one.expect("starts"), two.expect("starts"));
+        let (first, two) = (first.expect("starts"), two.expect("starts"));
         let stand = |id: &str| BootstrapCandidate {
             cluster: "c1".into(),
             node_id: NodeId::new(id.repeat(32)),
             bootstrapped: false,
         };
-        let (own, later) = (stand("ab"), stand("cd"));
+        let (candidate, later) = (stand("ab"), stand("cd"));
         let mut nodes = two.browse().await.expect("browses");
         let mut candidates = two.candidates().await.expect("listens");
-        assert!(candidates.ahead_of(&later).is_none() && one.announced_at().borrow().is_none());
-        let standing = one.announce_candidacy(&own, 7443).await.expect("stands");
-        let heard = tokio::time::timeout(TEST_TIMEOUT, async {
+        assert!(candidates.ahead_of(&later).is_none() && first.announced_at().borrow().is_none());
+        let candidacy = first.announce_candidacy(&candidate, 7443).await.expect("stands");
+        let discovered = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&later).is_none() {
                 candidates.changed().await;
             }
         });
-        heard.await.expect("heard in time");
-        assert_eq!(candidates.ahead_of(&later), Some(&own));
+        discovered.await.expect("heard in time");
+        assert_eq!(candidates.ahead_of(&later), Some(&candidate));
         let foreign = BootstrapCandidate { cluster: "c2".into(), ..later.clone() };
-        for other in [&own, &stand("aa"), &foreign] {
+        for other in [&candidate, &stand("aa"), &foreign] {
             assert_eq!(candidates.ahead_of(other), None, "{other:?}");
         }
-        let mut said = one.announced_at();
-        let known = tokio::time::timeout(TEST_TIMEOUT, said.wait_for(Option::is_some)).await;
-        assert!(known.is_ok_and(|said| said.is_ok()), "the announcement is confirmed");
-        drop(standing);
-        let gone = tokio::time::timeout(TEST_TIMEOUT, async {
+        let mut announced_at = first.announced_at();
+        let confirmed = tokio::time::timeout(TEST_TIMEOUT, announced_at.wait_for(Option::is_some)).await;
+        assert!(confirmed.is_ok_and(|announced_at| announced_at.is_ok()), "the announcement is confirmed");
+        drop(candidacy);
+        let withdrawn = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&later).is_some() {
                 candidates.changed().await;
             }
         });
-        gone.await.expect("gone in time");
-        one.shutdown().await;
+        withdrawn.await.expect("gone in time");
+        first.shutdown().await;
         two.shutdown().await;
         assert!(nodes.next().await.is_none(), "a candidate is not a node");
     });
@@ -167,14 +167,14 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
 #[test]
 fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
     on_a_host(LAN, || async {
-        let one = Discovery::start(IPV4, |_| false).await.expect("starts");
-        let _page = one.announce_web_ui("pi-7", 8080).await.expect("announces");
+        let discovery = Discovery::start(IPV4, |_| false).await.expect("starts");
+        let _page = discovery.announce_web_ui("pi-7", 8080).await.expect("announces");
         let client = ServiceDaemon::new().expect("starts");
-        let answers = client.resolve_hostname("pi-7.local.", None).expect("asks");
+        let responses = client.resolve_hostname("pi-7.local.", None).expect("asks");
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 if let HostnameResolutionEvent::AddressesFound(_, found) =
-                    answers.recv_async().await.expect("the client goes on")
+                    responses.recv_async().await.expect("the client goes on")
                 {
                     return found;
                 }
@@ -184,7 +184,7 @@ fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
         let found: Vec<IpAddr> = found.iter().map(ScopedIp::to_ip_addr).collect();
         assert_eq!(found, [IpAddr::from([192, 0, 2, 7])]);
         client.shutdown().expect("ends");
-        one.shutdown().await;
+        discovery.shutdown().await;
     });
 }
 

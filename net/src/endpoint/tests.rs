@@ -44,17 +44,17 @@ async fn links_know_both_ends_and_carry_frames() {
     let (master, master_peer) = endpoint(&ca, NodeRole::Master);
     let (agent, agent_peer) = endpoint(&ca, NodeRole::Agent);
     let expect = master_peer.node_id.clone();
-    let (dialled, answered) =
+    let (dialled, accepted) =
         tokio::join!(agent.connect(addr(&master), Alpn::Agent, Some(&expect)), master.accept());
-    let (dialled, answered) = (dialled.expect("connects"), answered.expect("accepts"));
-    assert_eq!((dialled.alpn, answered.alpn), (Alpn::Agent, Alpn::Agent));
+    let (dialled, accepted) = (dialled.expect("connects"), accepted.expect("accepts"));
+    assert_eq!((dialled.alpn, accepted.alpn), (Alpn::Agent, Alpn::Agent));
     assert_eq!(dialled.peer, Some(master_peer));
-    assert_eq!(answered.peer, Some(agent_peer));
+    assert_eq!(accepted.peer, Some(agent_peer));
 
     let (mut send, _) = dialled.connection.open_bi().await.expect("opens");
     write_frame(&mut send, &"hello".to_string()).await.expect("writes");
     send.finish().expect("finishes");
-    let (_, mut recv) = answered.connection.accept_bi().await.expect("accepts");
+    let (_, mut recv) = accepted.connection.accept_bi().await.expect("accepts");
     assert_eq!(read_frame::<String>(&mut recv).await.expect("reads").as_deref(), Some("hello"));
     assert_eq!(read_frame::<String>(&mut recv).await.expect("ends"), None);
 
@@ -68,8 +68,8 @@ async fn another_cluster_is_refused_by_both_sides() {
     let (ours, theirs) = (ca(), ca());
     let (master, _) = endpoint(&ours, NodeRole::Full);
     let (stranger, _) = endpoint(&theirs, NodeRole::Full);
-    let refused = stranger.connect(addr(&master), Alpn::Agent, None).await;
-    assert!(matches!(refused, Err(EndpointError::Handshake { .. })), "{refused:?}");
+    let result = stranger.connect(addr(&master), Alpn::Agent, None).await;
+    assert!(matches!(result, Err(EndpointError::Handshake { .. })), "{result:?}");
 
     // A node that trusts our CA but has a certificate of another one.
     let mut identity = identity(&theirs, NodeRole::Full);
@@ -86,10 +86,10 @@ async fn another_cluster_is_refused_by_both_sides() {
 
     // `accept` never returns a rejected link, so the first link is that of the allowed node.
     let (friend, peer) = endpoint(&ours, NodeRole::Full);
-    let (link, answered) =
+    let (link, accepted) =
         tokio::join!(friend.connect(addr(&master), Alpn::Raft, None), master.accept());
     link.expect("connects");
-    assert_eq!(answered.expect("accepts").peer, Some(peer));
+    assert_eq!(accepted.expect("accepts").peer, Some(peer));
 }
 
 #[tokio::test]
@@ -135,8 +135,8 @@ async fn only_joining_works_without_a_certificate() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let bare = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
-    let refused = bare.connect(addr(&master), Alpn::Agent, None).await;
-    assert!(matches!(refused, Err(EndpointError::NoIdentity)), "{refused:?}");
+    let result = bare.connect(addr(&master), Alpn::Agent, None).await;
+    assert!(matches!(result, Err(EndpointError::NoIdentity)), "{result:?}");
     for alpn in [Alpn::Agent, Alpn::Raft] {
         let trust = Trust::Nodes(Arc::new(NodeTrustStore {
             cas: vec![ca.certificate().to_vec()],
@@ -153,8 +153,8 @@ async fn only_joining_works_without_a_certificate() {
     let config = bare.client_config(None, Alpn::Join, trust).expect("configures");
     let link = bare.dial(addr(&master), Alpn::Join, config, None).await.expect("connects");
     assert!(link.peer.is_some());
-    let answered = master.accept().await.expect("accepts");
-    assert_eq!((answered.alpn, answered.peer), (Alpn::Join, None));
+    let accepted = master.accept().await.expect("accepts");
+    assert_eq!((accepted.alpn, accepted.peer), (Alpn::Join, None));
 }
 
 #[tokio::test]
@@ -162,14 +162,14 @@ async fn concurrent_joins_are_limited() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let (joiner, _) = endpoint(&ca, NodeRole::Agent);
-    let mut held = Vec::new();
+    let mut open_links = Vec::new();
     for _ in 0..JOINS_MAX {
         let dialled = joiner.connect(addr(&master), Alpn::Join, None).await.expect("connects");
-        held.push((dialled, master.accept().await.expect("accepts")));
+        open_links.push((dialled, master.accept().await.expect("accepts")));
     }
     let one_more = joiner.connect(addr(&master), Alpn::Join, None).await.expect("connects");
     assert_eq!(closed_by_peer(&one_more).await, CLOSE_BUSY);
-    held.pop();
+    open_links.pop();
     joiner.connect(addr(&master), Alpn::Join, None).await.expect("connects");
     assert!(master.accept().await.is_some());
 }
@@ -178,11 +178,11 @@ async fn concurrent_joins_are_limited() {
 async fn another_node_than_expected_is_refused() {
     let ca = ca();
     let (master, found) = endpoint(&ca, NodeRole::Full);
-    let (agent, own) = endpoint(&ca, NodeRole::Agent);
-    let refused = agent.connect(addr(&master), Alpn::Agent, Some(&own.node_id)).await;
-    match refused {
+    let (agent, agent_peer) = endpoint(&ca, NodeRole::Agent);
+    let result = agent.connect(addr(&master), Alpn::Agent, Some(&agent_peer.node_id)).await;
+    match result {
         Err(EndpointError::OtherNode { found: f, expected, .. }) => {
-            assert_eq!((f, expected), (found.node_id, own.node_id));
+            assert_eq!((f, expected), (found.node_id, agent_peer.node_id));
         }
         other => panic!("{other:?}"),
     }
@@ -226,8 +226,8 @@ async fn the_wall_clock_is_not_consulted() {
         let identity = Identity::new(key, certificate, ca_der.clone()).expect("fits");
         Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds")
     };
-    let (one, two) = (old(), old());
-    one.connect(addr(&two), Alpn::Raft, None).await.expect("connects");
+    let (first, two) = (old(), old());
+    first.connect(addr(&two), Alpn::Raft, None).await.expect("connects");
     assert!(two.accept().await.is_some());
 }
 
@@ -265,14 +265,14 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
     let (old, new) =
         (ClusterCa::generate("c1").expect("mints"), ClusterCa::generate("c1").expect("mints"));
     let keys: Vec<NodeKey> = (0..3).map(|_| NodeKey::generate().expect("a key")).collect();
-    let [sleeper, known, stranger] = [&keys[0], &keys[1], &keys[2]];
+    let [sleeper, pinned, stranger] = [&keys[0], &keys[1], &keys[2]];
     let local = || (std::net::Ipv4Addr::LOCALHOST, 0).into();
     let slept = Endpoint::bind(local(), Some(certified(&old, sleeper))).expect("binds");
     let home = tempfile::tempdir().expect("a directory");
     slept.persist_in(home.path()).expect("keeps");
-    slept.pin([known.node_id()].into()).expect("pins");
+    slept.pin([pinned.node_id()].into()).expect("pins");
 
-    for (master, believed) in [(known, true), (stranger, false)] {
+    for (master, believed) in [(pinned, true), (stranger, false)] {
         let master = Endpoint::bind(local(), Some(certified(&new, master))).expect("binds");
         master.set_extra_cas(vec![old.certificate().to_vec()]).expect("believes");
         let at = master.local_addr().expect("bound");
@@ -288,13 +288,13 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
 
     let renewed = certified(&new, sleeper);
     slept.renew(renewed.certificate.clone(), renewed.ca.clone()).expect("renews");
-    let kept = Identity::load(home.path()).expect("reads").expect("is there");
-    assert_eq!((kept.certificate, kept.ca), (renewed.certificate, renewed.ca));
+    let stored = Identity::load(home.path()).expect("reads").expect("is there");
+    assert_eq!((stored.certificate, stored.ca), (renewed.certificate, renewed.ca));
     let foreign = certified(&new, stranger);
     assert!(slept.renew(foreign.certificate, foreign.ca).is_err(), "another's certificate");
     let again = Endpoint::bind(local(), Some(certified(&new, sleeper))).expect("binds");
     again.persist_in(home.path()).expect("keeps");
-    let master = Endpoint::bind(local(), Some(certified(&old, known))).expect("binds");
+    let master = Endpoint::bind(local(), Some(certified(&old, pinned))).expect("binds");
     master.set_extra_cas(vec![new.certificate().to_vec()]).expect("believes");
     let at = master.local_addr().expect("bound");
     again.connect(at, Alpn::Raft, None).await.expect("the pins were kept");
@@ -306,16 +306,16 @@ async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     let identity = identity(&ca, NodeRole::Master);
     let seed = Some(identity.key.link_seed());
     let options = EndpointOptions { link_seed: seed, ..EndpointOptions::default() };
-    let life = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let first = {
-        let _there = life.enter();
+        let _there = runtime.enter();
         Endpoint::bind_with(ANY_PORT.into(), Some(identity.clone()), options).expect("binds")
     };
     let at = addr(&first);
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
     let link = agent.connect(at, Alpn::Agent, None).await.expect("connects");
     // Drop the endpoint's tasks without closing its links, as SIGKILL would.
-    let over = std::thread::spawn(move || life.shutdown_timeout(Duration::from_secs(10)));
+    let over = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));
     over.join().expect("is over");
     drop(first);
     let again = Endpoint::bind_with(at, Some(identity), options).expect("binds again");

@@ -79,11 +79,11 @@ impl Endpoint {
     /// Replaces the trust store and returns whether it changed.
     fn set_trust_store(&self, believed: NodeTrustStore) -> Result<bool, EndpointError> {
         {
-            let mut known = self.trust_store.write().expect("no holder of this lock panics");
-            if *known == believed {
+            let mut current = self.trust_store.write().expect("no holder of this lock panics");
+            if *current == believed {
                 return Ok(false);
             }
-            *known = believed;
+            *current = believed;
         }
         match self.identity() {
             Some(identity) => self.set_identity(identity).map(|()| true),
@@ -97,11 +97,11 @@ impl Endpoint {
     /// When the certificate is for another key, was not issued by that CA, or cannot be written.
     pub fn renew(&self, certificate: Vec<u8>, ca: Vec<u8>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = self.identity().ok_or(EndpointError::NoIdentity)?;
-        if known.certificate == certificate && known.ca == ca {
+        let current = self.identity().ok_or(EndpointError::NoIdentity)?;
+        if current.certificate == certificate && current.ca == ca {
             return Ok(());
         }
-        let renewed = Identity::new(known.key, certificate, ca).map_err(EndpointError::Renewal)?;
+        let renewed = Identity::new(current.key, certificate, ca).map_err(EndpointError::Renewal)?;
         if let Some(directory) = self.directory.get() {
             renewed.replace(directory).map_err(EndpointError::Renewal)?;
         }

@@ -143,22 +143,22 @@ mod tests {
 
     #[tokio::test]
     async fn replies_come_from_the_destination_address_of_the_request() {
-        for (server, own, asked) in [
+        for (server, source, destination) in [
             (WildcardUdpSocket::bind(0), "127.0.0.1", "127.0.0.7"),
             (WildcardUdpSocket::bind_ipv6(0), "::1", "::1"),
         ] {
             let server = server.expect("binds");
-            let (own, asked): (IpAddr, IpAddr) =
-                (own.parse().expect("an address"), asked.parse().expect("an address"));
-            let client = UdpSocket::bind((own, 0)).await.expect("binds");
+            let (source, destination): (IpAddr, IpAddr) =
+                (source.parse().expect("an address"), destination.parse().expect("an address"));
+            let client = UdpSocket::bind((source, 0)).await.expect("binds");
             let port = server.port().expect("bound");
-            client.send_to(b"who?", (asked, port)).await.expect("sends");
+            client.send_to(b"who?", (destination, port)).await.expect("sends");
             let mut buffer = [0; 16];
             let (length, asker) = server.receive(&mut buffer).await.expect("receives");
-            assert_eq!((&buffer[..length], asker.local_ip), (&b"who?"[..], asked));
+            assert_eq!((&buffer[..length], asker.local_ip), (&b"who?"[..], destination));
             server.reply(asker, b"me").await.expect("answers");
             let (length, from) = client.recv_from(&mut buffer).await.expect("receives");
-            assert_eq!((&buffer[..length], from.ip()), (&b"me"[..], asked));
+            assert_eq!((&buffer[..length], from.ip()), (&b"me"[..], destination));
         }
     }
 }

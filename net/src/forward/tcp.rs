@@ -22,8 +22,8 @@ thread_local! {
 ///
 /// # Errors
 /// When either connection fails.
-pub async fn forward_tcp(mut one: TcpStream, mut other: TcpStream) -> io::Result<()> {
-    let (one_reads, one_writes) = one.split();
+pub async fn forward_tcp(mut stream: TcpStream, mut other: TcpStream) -> io::Result<()> {
+    let (one_reads, one_writes) = stream.split();
     let (other_reads, other_writes) = other.split();
     tokio::try_join!(copy(one_reads, other_writes), copy(other_reads, one_writes)).map(|_| ())
 }
@@ -31,20 +31,20 @@ pub async fn forward_tcp(mut one: TcpStream, mut other: TcpStream) -> io::Result
 async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         from.readable().await?;
-        let piece = PIECE.with_borrow_mut(|piece| {
-            let length = from.try_read(piece)?;
+        let chunk = PIECE.with_borrow_mut(|chunk| {
+            let length = from.try_read(chunk)?;
             let mut sent = 0;
             // Usually the destination accepts the whole chunk at once.
             while sent < length {
-                match to.try_write(&piece[sent..length]) {
+                match to.try_write(&chunk[sent..length]) {
                     Ok(more) => sent += more,
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => return Err(error),
                 }
             }
-            Ok((length, piece[sent..length].to_vec()))
+            Ok((length, chunk[sent..length].to_vec()))
         });
-        match piece {
+        match chunk {
             Ok((0, _)) => return to.shutdown().await,
             Ok((_, rest)) => to.write_all(&rest).await?,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -82,17 +82,17 @@ mod tests {
             let client = TcpStream::connect(address).await.expect("connects");
             (client, listener.accept().await.expect("accepts").0)
         };
-        let ((mut client, near), (far, mut server)) = (pair().await, pair().await);
-        let copying = tokio::spawn(forward_tcp(near, far));
+        let ((mut client, downstream), (upstream, mut server)) = (pair().await, pair().await);
+        let copying = tokio::spawn(forward_tcp(downstream, upstream));
         // More than fits in the kernel's socket buffers.
         let sent: Vec<u8> = (0..8_000_000_u32).map(|at| (at % 251) as u8).collect();
         let want = sent.clone();
         let sending = tokio::spawn(async move {
             client.write_all(&sent).await.expect("sends");
             client.shutdown().await.expect("ends");
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.expect("an answer");
-            answer
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.expect("an answer");
+            response
         });
         let mut got = Vec::new();
         server.read_to_end(&mut got).await.expect("all of it");

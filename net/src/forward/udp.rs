@@ -70,9 +70,9 @@ async fn forward_client(
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) {
     let Ok(upstream) = connect(to).await else { return };
-    let (mut sent, mut answered) = (0_u32, false);
+    let (mut sent, mut responded) = (0_u32, false);
     loop {
-        let idle = if sent == 1 && answered { SINGLE_REQUEST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let idle = if sent == 1 && responded { SINGLE_REQUEST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         // Lost datagrams and rejections (ICMP) are normal for UDP: only a timeout ends this loop.
         tokio::select! {
             datagram = datagrams.recv() => match datagram {
@@ -83,12 +83,12 @@ async fn forward_client(
                 None => return,
             },
             Ok(()) = upstream.readable() => {
-                let answer = ANSWER.with_borrow_mut(|buffer| {
+                let response = ANSWER.with_borrow_mut(|buffer| {
                     upstream.try_recv(buffer).map(|length| buffer[..length].to_vec())
                 });
-                if let Ok(answer) = answer {
-                    answered = true;
-                    let _ = socket.reply(client, &answer).await;
+                if let Ok(response) = response {
+                    responded = true;
+                    let _ = socket.reply(client, &response).await;
                 }
             }
             () = tokio::time::sleep(idle) => return,
@@ -97,11 +97,11 @@ async fn forward_client(
 }
 
 async fn connect(to: SocketAddr) -> io::Result<UdpSocket> {
-    let own: SocketAddr = match to {
+    let local_addr: SocketAddr = match to {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(own).await?;
+    let socket = UdpSocket::bind(local_addr).await?;
     socket.connect(to).await?;
     Ok(socket)
 }

@@ -64,10 +64,10 @@ async fn a_host_with_the_token_becomes_a_node() {
     let joined = joined.expect("joins");
     assert_eq!(joined.cluster_id, "c1");
     assert_eq!(joined.ca, cluster.ca.certificate());
-    let asked = cluster.requests.lock().expect("locks").pop().expect("was asked");
-    assert_eq!(asked.1, cluster.token.secret_sha256());
-    assert_eq!((asked.0.name.as_str(), asked.0.role), ("pi-7", NodeRole::Agent));
-    assert_eq!((asked.0.id, asked.0.public_key.as_slice()), (key.node_id(), key.public_key()));
+    let request = cluster.requests.lock().expect("locks").pop().expect("was asked");
+    assert_eq!(request.1, cluster.token.secret_sha256());
+    assert_eq!((request.0.name.as_str(), request.0.role), ("pi-7", NodeRole::Agent));
+    assert_eq!((request.0.id, request.0.public_key.as_slice()), (key.node_id(), key.public_key()));
 
     let identity = Identity::new(key.clone(), joined.certificate, joined.ca).expect("fits");
     let node = listening(identity);
@@ -105,7 +105,7 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
             serve_next_join(&endpoint, &cluster)
         );
         match joined {
-            Err(JoinError::Refused { reason: given }) => assert!(given.contains(reason), "{given}"),
+            Err(JoinError::Refused { reason: actual }) => assert!(actual.contains(reason), "{actual}"),
             other => panic!("{name:?}: {other:?}"),
         }
     }
@@ -124,12 +124,12 @@ async fn the_secret_is_not_sent_to_another_cluster() {
     let liar = listening(lying);
     for (endpoint, honest) in [(&stranger, true), (&liar, false)] {
         let addr = endpoint.local_addr().expect("bound");
-        let refused = join(addr, &cluster.token, agent(&key, "pi-7")).await;
+        let result = join(addr, &cluster.token, agent(&key, "pi-7")).await;
         assert!(
-            matches!(refused, Err(JoinError::Connect(EndpointError::Handshake { .. }))),
-            "{refused:?}"
+            matches!(result, Err(JoinError::Connect(EndpointError::Handshake { .. }))),
+            "{result:?}"
         );
-        assert_eq!(refused.unwrap_err().is_ca_mismatch(), honest);
+        assert_eq!(result.unwrap_err().is_ca_mismatch(), honest);
         // `accept` still gives links that were opened before the close; there must be none.
         endpoint.close().await;
         assert!(endpoint.accept().await.is_none(), "a joiner spoke to a stranger");
@@ -168,14 +168,14 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             default_name: false,
             level: 0,
         };
-        let ask = async {
+        let send_request = async {
             let (mut send, mut recv) = link.connection.open_bi().await.expect("opens");
             write_frame(&mut send, &request).await.expect("writes");
             let reply = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX).await;
             link.connection.close(VarInt::from_u32(0), b"done");
             reply.expect("reads").expect("an answer")
         };
-        let (reply, ()) = tokio::join!(ask, serve_next_join(&endpoint, &cluster));
+        let (reply, ()) = tokio::join!(send_request, serve_next_join(&endpoint, &cluster));
         match reply {
             JoinReply::Refused { reason } => {
                 assert!(reason.contains("signature of the node's key is invalid"), "{reason}")
@@ -192,6 +192,6 @@ async fn other_links_are_not_served_as_joins() {
     let agent = listening(identity(&cluster.ca));
     let _dialled = agent.connect(addr, Alpn::Agent, None).await.expect("connects");
     let link = endpoint.accept().await.expect("accepts");
-    let answered = serve_join(link, &cluster).await;
-    assert!(matches!(answered, Err(JoinError::NotAJoin(Alpn::Agent))), "{answered:?}");
+    let result = serve_join(link, &cluster).await;
+    assert!(matches!(result, Err(JoinError::NotAJoin(Alpn::Agent))), "{result:?}");
 }

@@ -37,7 +37,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// # Errors
 /// When the kernel has no conntrack support or the dump fails.
 pub fn delete_flows(address: Ipv4Addr) -> io::Result<usize> {
-    delete_matching(|end| end.ip == address)
+    delete_matching(|endpoint| endpoint.ip == address)
 }
 
 /// Deletes the UDP flows that match the predicate, which receives the original destination port and
@@ -46,8 +46,8 @@ pub fn delete_flows(address: Ipv4Addr) -> io::Result<usize> {
 ///
 /// # Errors
 /// As [`delete_flows`].
-pub fn delete_udp_flows(gone: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
-    delete_matching(|end| end.udp && gone(end.original_port, SocketAddrV4::new(end.ip, end.port)))
+pub fn delete_udp_flows(is_stale: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
+    delete_matching(|endpoint| endpoint.udp && is_stale(endpoint.original_port, SocketAddrV4::new(endpoint.ip, endpoint.port)))
 }
 
 /// The source of a flow's reply direction.
@@ -60,7 +60,7 @@ struct FlowEndpoint {
     original_port: u16,
 }
 
-fn delete_matching(wanted: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> {
+fn delete_matching(predicate: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> {
     let netlink = socket(
         AddressFamily::Netlink,
         SockType::Raw,
@@ -76,7 +76,7 @@ fn delete_matching(wanted: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> 
             match kind {
                 DONE => break 'reading,
                 ERROR => return Err(io::Error::other("failed to list conntrack entries")),
-                _ => found.extend(flow(body).filter(|(end, _)| wanted(end)).map(|(_, flow)| flow)),
+                _ => found.extend(flow(body).filter(|(endpoint, _)| predicate(endpoint)).map(|(_, flow)| flow)),
             }
         }
     }
@@ -121,9 +121,9 @@ fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(left.get(..2)?.try_into().ok()?));
         let kind = u16::from_ne_bytes(left.get(2..4)?.try_into().ok()?) & TYPE_MASK;
-        let (content, whole) = (left.get(4..length)?, left.get(..aligned(length))?);
+        let (content, raw) = (left.get(4..length)?, left.get(..aligned(length))?);
         left = left.get(aligned(length)..).unwrap_or_default();
-        Some((kind, content, whole))
+        Some((kind, content, raw))
     })
 }
 
@@ -134,26 +134,26 @@ fn aligned(length: usize) -> usize {
 /// Returns the reply source of a flow, and the raw bytes of its original tuple.
 fn flow(message: &[u8]) -> Option<(FlowEndpoint, Vec<u8>)> {
     let all = message.get(FAMILY_BYTES..)?;
-    let find = |bytes, wanted| attributes(bytes).find(move |(kind, ..)| *kind == wanted);
+    let find = |bytes, target_kind| attributes(bytes).find(move |(kind, ..)| *kind == target_kind);
     let (_, reply, _) = find(all, REPLY)?;
     let (_, addresses, _) = find(reply, ADDRESSES)?;
     let (_, source, _) = find(addresses, SOURCE)?;
-    let (_, asked, original) = find(all, ORIGINAL)?;
-    let part = |direction, wanted| {
+    let (_, original_tuple, original) = find(all, ORIGINAL)?;
+    let part = |direction, target_kind| {
         let (_, parts, _) = find(direction, PROTOCOL)?;
-        find(parts, wanted).map(|(_, part, _)| part)
+        find(parts, target_kind).map(|(_, part, _)| part)
     };
-    let port = |direction, wanted| {
-        let port = part(direction, wanted).and_then(|port| port.try_into().ok());
+    let port = |direction, target_kind| {
+        let port = part(direction, target_kind).and_then(|port| port.try_into().ok());
         port.map(u16::from_be_bytes).unwrap_or_default()
     };
-    let end = FlowEndpoint {
+    let endpoint = FlowEndpoint {
         ip: <[u8; 4]>::try_from(source).ok()?.into(),
         udp: part(reply, PROTOCOL_NUMBER) == Some(&[nix::libc::IPPROTO_UDP as u8]),
         port: port(reply, SOURCE_PORT),
-        original_port: port(asked, TARGET_PORT),
+        original_port: port(original_tuple, TARGET_PORT),
     };
-    Some((end, original.to_vec()))
+    Some((endpoint, original.to_vec()))
 }
 
 #[cfg(test)]
@@ -183,8 +183,8 @@ mod tests {
         let original = direction(ORIGINAL, client, 5000, 10_053);
         let reply = direction(REPLY, container, 53, 5000);
         let message = [vec![2, 0, 0, 0], original.clone(), reply].concat();
-        let end = FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
-        assert_eq!(flow(&message), Some((end, original)));
+        let endpoint = FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
+        assert_eq!(flow(&message), Some((endpoint, original)));
         assert_eq!(flow(&message[..9]), None);
     }
 }

@@ -117,16 +117,16 @@ impl Firewall {
         self.denying(hook).find(|chain| !self.allows(chain, bridge, &mut BTreeSet::new()))
     }
 
-    fn allows<'a>(&'a self, chain: &'a Chain, bridge: &str, seen: &mut BTreeSet<&'a str>) -> bool {
+    fn allows<'a>(&'a self, chain: &'a Chain, bridge: &str, visited: &mut BTreeSet<&'a str>) -> bool {
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => bridge.starts_with(prefix),
             None => pattern == bridge,
         };
         let is_target =
             |next: &&Chain| next.table == chain.table && chain.jumps.contains(&next.name);
-        seen.insert(&chain.name)
+        visited.insert(&chain.name)
             && (chain.interfaces.iter().any(matches)
-                || self.chains.iter().filter(is_target).any(|next| self.allows(next, bridge, seen)))
+                || self.chains.iter().filter(is_target).any(|next| self.allows(next, bridge, visited)))
     }
 }
 

@@ -116,15 +116,15 @@ fn request(kind: u16, family: i32, attribute: &[u8]) -> io::Result<Vec<u8>> {
     let flags = SockFlag::SOCK_CLOEXEC;
     let netlink =
         socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;
-    let own = netlink.as_raw_fd();
-    sendto(own, &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let mut answer = [0; 1024];
-    let count = recv(own, &mut answer, MsgFlags::empty())?;
-    let kind = answer[..count].get(4..6).map(|kind| u16::from_ne_bytes([kind[0], kind[1]]));
-    let code = answer[..count].get(16..20).and_then(|code| code.try_into().ok());
+    let fd = netlink.as_raw_fd();
+    sendto(fd, &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    let mut response = [0; 1024];
+    let count = recv(fd, &mut response, MsgFlags::empty())?;
+    let kind = response[..count].get(4..6).map(|kind| u16::from_ne_bytes([kind[0], kind[1]]));
+    let code = response[..count].get(16..20).and_then(|code| code.try_into().ok());
     match (kind, code.map(i32::from_ne_bytes)) {
         (Some(ERROR), Some(code)) => Err(io::Error::from_raw_os_error(-code)),
-        (Some(_), _) => Ok(answer[..count].to_vec()),
+        (Some(_), _) => Ok(response[..count].to_vec()),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

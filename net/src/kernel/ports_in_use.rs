@@ -116,8 +116,8 @@ fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
 
     let mut ports = Vec::new();
     loop {
-        let (answer, _) = socket.recv_from_full()?;
-        let mut rest = &answer[..];
+        let (response, _) = socket.recv_from_full()?;
+        let mut rest = &response[..];
         while !rest.is_empty() {
             let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest);
             let message = message.map_err(io::Error::other)?;
@@ -151,9 +151,9 @@ fn by_file(table: &Table) -> io::Result<Vec<u16>> {
 
 /// Returns the local port from one line if its socket is in this state (proc(5), `/proc/net/tcp`).
 fn port_of_line(line: &str, state: &str) -> Option<u16> {
-    let mut words = line.split_whitespace();
-    let local = words.nth(1)?;
-    if words.nth(1)? != state {
+    let mut fields = line.split_whitespace();
+    let local = fields.nth(1)?;
+    if fields.nth(1)? != state {
         return None;
     }
     u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok().filter(|port| *port != 0)
@@ -185,14 +185,14 @@ mod tests {
         let client = std::net::TcpStream::connect(listening[0]).expect("connects");
         let connected = client.local_addr().expect("bound").port();
         for read in [by_netlink, by_file] {
-            for (table, own) in TCP.iter().zip(listening) {
+            for (table, local_addr) in TCP.iter().zip(listening) {
                 let ports = read(table).expect("the table is read");
-                assert!(ports.contains(&own.port()), "{ports:?}");
+                assert!(ports.contains(&local_addr.port()), "{ports:?}");
             }
             assert!(!read(&TCP[0]).expect("the table is read").contains(&connected));
-            for (table, own) in UDP.iter().zip(&udp) {
+            for (table, local_addr) in UDP.iter().zip(&udp) {
                 let ports = read(table).expect("the table is read");
-                assert!(ports.contains(&own.local_addr().expect("bound").port()), "{ports:?}");
+                assert!(ports.contains(&local_addr.local_addr().expect("bound").port()), "{ports:?}");
             }
         }
         assert!(ports_in_use().expect("reads").is_sorted());

@@ -30,8 +30,8 @@ impl TestNode {
             while let Some(link) = endpoint.accept().await {
                 tokio::spawn(async move {
                     while let Ok((mut send, mut receive)) = link.connection.accept_bi().await {
-                        let asked: u64 = read_frame(&mut receive).await.unwrap().unwrap();
-                        write_frame(&mut send, &(asked * 2)).await.unwrap();
+                        let request: u64 = read_frame(&mut receive).await.unwrap().unwrap();
+                        write_frame(&mut send, &(request * 2)).await.unwrap();
                         send.finish().unwrap();
                     }
                 });
@@ -47,19 +47,19 @@ fn links(of: &TestNode) -> Links {
 #[tokio::test]
 async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [one, other, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
+    let [client, other, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
     other.serve();
     third.serve();
-    let links = links(&one);
+    let links = links(&client);
     let missing = links.call::<u64, u64>(&other.node_id, Alpn::Raft, &1).await;
     assert!(matches!(missing, Err(LinkError::NoAddress(_))), "{missing:?}");
     // Another node is at this address now: it is skipped.
     links.directory().seed(other.address());
     links.directory().record(&other.node_id, NodeRole::Full, third.address());
     let (links, other) = (&links, &other);
-    let ask = |n: u64| async move { links.call::<u64, u64>(&other.node_id, Alpn::Raft, &n).await };
-    let answers = futures_util::future::join_all((1..20).map(ask)).await;
-    assert!(answers.into_iter().zip(1..20).all(|(answer, n)| answer.expect("answers") == n * 2));
+    let call = |n: u64| async move { links.call::<u64, u64>(&other.node_id, Alpn::Raft, &n).await };
+    let responses = futures_util::future::join_all((1..20).map(call)).await;
+    assert!(responses.into_iter().zip(1..20).all(|(response, n)| response.expect("answers") == n * 2));
     let first = links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
     let second =
         links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
@@ -70,14 +70,14 @@ async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
 #[tokio::test]
 async fn a_broken_link_reconnects() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
     other.serve();
-    let links = links(&one);
+    let links = links(&client);
     links.directory().seed(other.address());
     let link = links.get_or_connect(&other.node_id, Alpn::Peer).await.expect("stands");
     link.close(0u32.into(), b"cut");
-    let answer = links.call::<u64, u64>(&other.node_id, Alpn::Peer, &4).await;
-    assert_eq!(answer.expect("a fresh link"), 8);
+    let response = links.call::<u64, u64>(&other.node_id, Alpn::Peer, &4).await;
+    assert_eq!(response.expect("a fresh link"), 8);
     links.drop_links(&other.node_id, "removed");
     assert_eq!(links.call::<u64, u64>(&other.node_id, Alpn::Peer, &5).await.expect("again"), 10);
 }
@@ -85,14 +85,14 @@ async fn a_broken_link_reconnects() {
 #[tokio::test]
 async fn cancelling_a_call_does_not_cancel_the_dial() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
     other.serve();
-    let links = links(&one);
+    let links = links(&client);
     links.directory().seed(other.address());
     {
         let call = links.get_or_connect(&other.node_id, Alpn::Raft);
-        let begun = tokio::time::timeout(std::time::Duration::ZERO, call).await;
-        assert!(begun.is_err(), "a dial takes longer than nothing");
+        let result = tokio::time::timeout(std::time::Duration::ZERO, call).await;
+        assert!(result.is_err(), "a dial takes longer than nothing");
     }
     let slot = links.slot(&other.node_id, Alpn::Raft);
     slot.subscribe().wait_for(|now| matches!(now, Slot::Up(_))).await.expect("it comes up");
@@ -101,13 +101,13 @@ async fn cancelling_a_call_does_not_cancel_the_dial() {
 #[tokio::test]
 async fn agents_serve_only_the_peer_protocol() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
+    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
     other.serve();
-    let links = links(&one);
+    let links = links(&client);
     links.directory().seed(other.address());
     assert_eq!(links.call::<u64, u64>(&other.node_id, Alpn::Peer, &3).await.expect("a peer"), 6);
     for alpn in [Alpn::Raft, Alpn::Api, Alpn::Agent] {
-        let refused = links.call::<u64, u64>(&other.node_id, alpn, &3).await;
-        assert!(matches!(refused, Err(LinkError::Unreachable { .. })), "{refused:?}");
+        let result = links.call::<u64, u64>(&other.node_id, alpn, &3).await;
+        assert!(matches!(result, Err(LinkError::Unreachable { .. })), "{result:?}");
     }
 }

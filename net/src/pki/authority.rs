@@ -154,8 +154,8 @@ impl ClusterCa {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pair = signing_pair(&self.key)?;
-        let own = CertificateDer::from(self.certificate.as_slice());
-        let issuer = Issuer::from_ca_cert_der(&own, pair).map_err(AuthorityError::Sign)?;
+        let ca_der = CertificateDer::from(self.certificate.as_slice());
+        let issuer = Issuer::from_ca_cert_der(&ca_der, pair).map_err(AuthorityError::Sign)?;
         let issued = params.signed_by(&subject_key, &issuer).map_err(AuthorityError::Sign)?;
         Ok(issued.der().to_vec())
     }
@@ -236,8 +236,8 @@ mod tests {
         let der = ca.issue(key.public_key(), &other, NodeRole::Full).expect("issues");
         let peer = peer_of(&der);
         assert!(matches!(peer, Err(CertificateError::NameIsNotKey { .. })), "{peer:?}");
-        let refused = ca.issue(b"junk", &other, NodeRole::Full);
-        assert!(matches!(refused, Err(AuthorityError::PublicKey { bytes: 4, .. })), "{refused:?}");
+        let result = ca.issue(b"junk", &other, NodeRole::Full);
+        assert!(matches!(result, Err(AuthorityError::PublicKey { bytes: 4, .. })), "{result:?}");
     }
 
     #[test]
@@ -250,13 +250,13 @@ mod tests {
         let holds_key = || {
             let bytes = fs::read(&path).expect("reads");
             // Early versions stored the key as a list of numbers.
-            let plain = to_bytes(&ca.key.pkcs8().to_vec()).expect("encodes");
-            bytes.windows(plain.len()).any(|part| part == plain)
+            let plaintext = to_bytes(&ca.key.pkcs8().to_vec()).expect("encodes");
+            bytes.windows(plaintext.len()).any(|part| part == plaintext)
         };
         assert!(!holds_key());
         let other = NodeKey::generate().expect("a key");
-        let refused = ClusterCa::load(&path, &other);
-        assert!(matches!(refused, Err(AuthorityError::Open { .. })));
+        let result = ClusterCa::load(&path, &other);
+        assert!(matches!(result, Err(AuthorityError::Open { .. })));
         let early = StoredCa {
             pkcs8: ca.key.pkcs8().to_vec(),
             certificate: ca.certificate.clone(),

@@ -63,14 +63,14 @@ pub(crate) fn role_from_text(text: &str) -> Option<NodeRole> {
 pub fn peer_of(certificate: &[u8]) -> Result<Peer, CertificateError> {
     let parsed = parse(certificate)?;
     let subject = parsed.subject();
-    let named = subject
+    let subject_id = subject
         .iter_common_name()
         .next()
         .and_then(|name| name.as_str().ok())
         .ok_or(CertificateError::Missing { field: "node id (common name)" })?;
     let keyed = node_id_of(parsed.public_key().raw);
-    if keyed.as_str() != named {
-        return Err(CertificateError::NameIsNotKey { named: named.to_string(), keyed });
+    if keyed.as_str() != subject_id {
+        return Err(CertificateError::NameIsNotKey { named: subject_id.to_string(), keyed });
     }
     let role = subject
         .iter_organizational_unit()

@@ -105,10 +105,10 @@ impl HttpsCa {
         params.not_after = date_time_ymd(YEAR_LAST, 1, 1);
         let voucher = params.signed_by(&key_of(&text)?, &self.issuer);
         let voucher = voucher.map_err(HttpsCaError::Generate)?.pem();
-        for one in
+        for cross_certificate in
             [&voucher].into_iter().chain(&self.cross_certificates).take(CROSS_CERTIFICATES_MAX)
         {
-            text = format!("{}\n{one}", text.trim_end());
+            text = format!("{}\n{cross_certificate}", text.trim_end());
         }
         Ok(Secret::new(text.into_bytes()))
     }
@@ -140,8 +140,8 @@ impl HttpsCa {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(HttpsCaError::Generate)?;
         let params = CertificateParams::new(names);
         let mut params = params.map_err(HttpsCaError::Generate)?;
-        let shown = names.first().map_or("", String::as_str);
-        params.distinguished_name.push(DnType::CommonName, shown);
+        let common_name = names.first().map_or("", String::as_str);
+        params.distinguished_name.push(DnType::CommonName, common_name);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
@@ -271,11 +271,11 @@ mod tests {
 
     #[test]
     fn certificates_have_one_host_and_a_limited_validity() {
-        let made = HttpsCa::generate("3f1c").expect("mints");
-        let authority = HttpsCa::open(&made).expect("opens");
+        let generated = HttpsCa::generate("3f1c").expect("mints");
+        let https_ca = HttpsCa::open(&generated).expect("opens");
         // Test with the end of 2026, and with a clock that was never set.
         for (now, years) in [(1_798_000_000, 2), (0, 99)] {
-            let issued = authority.issue(&["shop.lan".into()], now).expect("issues");
+            let issued = https_ca.issue(&["shop.lan".into()], now).expect("issues");
             let pems: Vec<Pem> =
                 Pem::iter_from_buffer(issued.expose()).collect::<Result<_, _>>().expect("PEM");
             let labels: Vec<&str> = pems.iter().map(|pem| pem.label.as_str()).collect();
@@ -288,8 +288,8 @@ mod tests {
             let days =
                 leaf.validity().not_after.timestamp() - leaf.validity().not_before.timestamp();
             assert_eq!(days / (365 * 86_400), years);
-            let ends = leaf.validity().not_after.timestamp();
-            assert_eq!(validity(issued.expose()).map(|(_, until)| until), Some(ends));
+            let not_after = leaf.validity().not_after.timestamp();
+            assert_eq!(validity(issued.expose()).map(|(_, until)| until), Some(not_after));
         }
         for bad in ["", "x", "-----BEGIN CERTIFICATE-----"] {
             assert!(HttpsCa::open(&Secret::new(bad.into())).is_err(), "{bad}");

@@ -340,15 +340,15 @@ mod tests {
     fn a_key_is_generated_once_and_stays_private() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("deep/node.key");
-        let made = NodeKey::load_or_create(&path).expect("makes");
+        let generated = NodeKey::load_or_create(&path).expect("makes");
         assert_eq!(mode(&path), 0o600);
         fs::set_permissions(&path, Permissions::from_mode(0o644)).expect("sets");
         let loaded = NodeKey::load_or_create(&path).expect("loads");
-        assert_eq!(loaded.node_id(), made.node_id());
+        assert_eq!(loaded.node_id(), generated.node_id());
         assert_eq!(mode(&path), 0o600);
-        assert_eq!(made.node_id().as_str().len(), 64);
-        assert_eq!(made.public_key().len(), SPKI_PREFIX.len() + KEY_BYTES);
-        assert_eq!(made.node_id(), node_id_of(made.public_key()));
+        assert_eq!(generated.node_id().as_str().len(), 64);
+        assert_eq!(generated.public_key().len(), SPKI_PREFIX.len() + KEY_BYTES);
+        assert_eq!(generated.node_id(), node_id_of(generated.public_key()));
         let left: Vec<_> = fs::read_dir(path.parent().expect("deep")).expect("reads").collect();
         assert_eq!(left.len(), 1, "{left:?}");
     }
@@ -402,13 +402,13 @@ mod tests {
         let (ca, foreign) =
             (ClusterCa::generate("c1").expect("ca"), ClusterCa::generate("c1").expect("ca"));
         let good = identity(&key, &ca);
-        let refused = Identity::new(other, good.certificate.clone(), good.ca.clone());
-        assert!(matches!(refused, Err(IdentityError::OtherKey { .. })), "{refused:?}");
+        let result = Identity::new(other, good.certificate.clone(), good.ca.clone());
+        assert!(matches!(result, Err(IdentityError::OtherKey { .. })), "{result:?}");
         let foreign = foreign.certificate().to_vec();
-        let refused = Identity::new(key.clone(), good.certificate.clone(), foreign);
-        assert!(matches!(refused, Err(IdentityError::NotIssued(_))), "{refused:?}");
-        let refused = Identity::new(key, b"junk".to_vec(), good.ca);
-        assert!(matches!(refused, Err(IdentityError::Certificate(_))), "{refused:?}");
+        let result = Identity::new(key.clone(), good.certificate.clone(), foreign);
+        assert!(matches!(result, Err(IdentityError::NotIssued(_))), "{result:?}");
+        let result = Identity::new(key, b"junk".to_vec(), good.ca);
+        assert!(matches!(result, Err(IdentityError::Certificate(_))), "{result:?}");
     }
 
     #[test]

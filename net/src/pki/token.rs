@@ -104,7 +104,7 @@ pub(crate) fn secret_digest(secret: &[u8]) -> String {
 
 /// Compares in constant time.
 fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
-    let difference = a.iter().zip(b).fold(0, |seen, (x, y)| std::hint::black_box(seen | (x ^ y)));
+    let difference = a.iter().zip(b).fold(0, |acc, (x, y)| std::hint::black_box(acc | (x ^ y)));
     a.len() == b.len() && difference == 0
 }
 

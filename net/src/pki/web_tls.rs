@@ -48,7 +48,7 @@ pub fn web_server(
         .with_safe_default_protocol_versions()?
         .with_no_client_auth();
     let mut config = config.with_cert_resolver(keys);
-    config.alpn_protocols = protocols.iter().map(|one| one.to_vec()).collect();
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(config)
 }
 

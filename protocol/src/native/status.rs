@@ -73,12 +73,12 @@ impl AlertView {
 }
 
 impl From<&Alert> for AlertView {
-    fn from(one: &Alert) -> Self {
+    fn from(alert: &Alert) -> Self {
         Self {
-            kind: one.kind.kind().into(),
-            subject: one.subject.name().into(),
-            what: one.describe(),
-            remedy: one.remedy(),
+            kind: alert.kind.kind().into(),
+            subject: alert.subject.name().into(),
+            what: alert.describe(),
+            remedy: alert.remedy(),
         }
     }
 }

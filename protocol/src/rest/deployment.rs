@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn steps_count_from_one_and_name_current_actions() {
         let act = |kind| DeploymentAction { kind, app_id: AppId::new("/a"), pod: false };
-        let mut one = Deployment {
+        let mut record = Deployment {
             id: DeploymentId::new("d"),
             version: Time(0),
             plan: Plan {
@@ -136,13 +136,13 @@ mod tests {
             undoes: None,
         };
         assert_eq!(
-            serde_json::to_string(&deployment(&one, &|_| vec![])).unwrap(),
+            serde_json::to_string(&deployment(&record, &|_| vec![])).unwrap(),
             r#"{"id":"d","version":"1970-01-01T00:00:00.000Z","affectedApps":[],"affectedPods":[],"steps":[{"actions":[{"action":"StartApplication","app":"/a"}]},{"actions":[{"action":"ScaleApplication","app":"/a"}]}],"currentActions":[{"action":"ScaleApplication","app":"/a","readinessCheckResults":[]}],"currentStep":2,"totalSteps":2}"#
         );
-        one.plan.steps.clear();
-        assert_eq!(deployment(&one, &|_| vec![]).current_step, 0);
+        record.plan.steps.clear();
+        assert_eq!(deployment(&record, &|_| vec![]).current_step, 0);
         assert_eq!(
-            serde_json::to_string(&result(Time(1), &one.id)).unwrap(),
+            serde_json::to_string(&result(Time(1), &record.id)).unwrap(),
             r#"{"version":"1970-01-01T00:00:00.001Z","deploymentId":"d"}"#
         );
     }

@@ -70,11 +70,11 @@ pub fn health_results(
     checks: usize,
 ) -> Vec<HealthCheckResultJson> {
     if !task.probes.health.is_empty() {
-        let told = task.probes.health.iter();
-        return told.filter_map(|result| health_result(instance, result)).collect();
+        let results = task.probes.health.iter();
+        return results.filter_map(|result| health_result(instance, result)).collect();
     }
-    let whole = HealthResult { alive: task.healthy, ..HealthResult::default() };
-    health_result(instance, &whole).map_or_else(Vec::new, |one| vec![one; checks])
+    let overall = HealthResult { alive: task.healthy, ..HealthResult::default() };
+    health_result(instance, &overall).map_or_else(Vec::new, |entry| vec![entry; checks])
 }
 
 fn health_result(instance: &Instance, result: &HealthResult) -> Option<HealthCheckResultJson> {
@@ -99,11 +99,11 @@ pub fn readiness_results(task: &Task) -> impl Iterator<Item = ReadinessCheckResu
     })
 }
 
-fn http_response(answer: &ProbeResponse) -> HttpResponseJson {
+fn http_response(response: &ProbeResponse) -> HttpResponseJson {
     HttpResponseJson {
-        status: answer.status,
-        content_type: answer.content_type.clone(),
-        body: answer.body.clone(),
+        status: response.status,
+        content_type: response.content_type.clone(),
+        body: response.body.clone(),
     }
 }
 

@@ -174,20 +174,20 @@ mod tests {
 
     #[test]
     fn running_and_ended_tasks() {
-        let (instance, one) = sample(TaskState::Running);
+        let (instance, record) = sample(TaskState::Running);
         assert_eq!(
-            serde_json::to_string(&task(&instance, &one, 1, vec![10000])).unwrap(),
+            serde_json::to_string(&task(&instance, &record, 1, vec![10000])).unwrap(),
             r#"{"appId":"/a","id":"a.instance-1._app.1","host":"node","ports":[31000],"servicePorts":[10000],"ipAddresses":[{"ipAddress":"172.20.0.2","protocol":"IPv4"}],"slaveId":"agent","state":"TASK_RUNNING","stagedAt":"1970-01-01T00:00:00.001Z","startedAt":"1970-01-01T00:00:00.002Z","version":"1970-01-01T00:00:00.000Z","healthCheckResults":[{"alive":true,"consecutiveFailures":0,"instanceId":"a.instance-1"}],"localVolumes":[]}"#
         );
-        let (mut instance, one) = sample(TaskState::Failed);
+        let (mut instance, record) = sample(TaskState::Failed);
         let volume = LocalVolume {
             id: VolumeId::new("a#data#7-8"),
             container_path: "data".into(),
             size_bytes: 1,
         };
-        let (agent_id, host) = (one.agent_id.clone(), one.host.clone());
+        let (agent_id, host) = (record.agent_id.clone(), record.host.clone());
         instance.reservation = Some(Reservation { agent_id, host, volumes: vec![volume] });
-        let json = task(&instance, &one, 0, vec![]);
+        let json = task(&instance, &record, 0, vec![]);
         assert_eq!(
             serde_json::to_string(&json.local_volumes).unwrap(),
             r#"[{"runSpecId":"/a","containerPath":"data","uuid":"7-8","persistenceId":"a#data#7-8"}]"#

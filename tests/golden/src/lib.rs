@@ -37,17 +37,17 @@ macro_rules! encodings {
 pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("encodings/{name}.cbor"));
     let mut stored: Vec<Value> = std::fs::read(&path).map_or(Vec::new(), |bytes| decode(&bytes));
-    let mut known = BTreeSet::new();
+    let mut covered = BTreeSet::new();
     for sample in &stored {
         if let Err(loss) = round_trip::<T>(sample) {
             panic!("{name} no longer reads its stored encoding: {loss}");
         }
-        collect_names(sample, &mut known);
+        collect_names(sample, &mut covered);
     }
     let fresh: Vec<Value> = sampler::samples::<T>().iter().map(to_value).collect();
     let mut names = BTreeSet::new();
     fresh.iter().for_each(|sample| collect_names(sample, &mut names));
-    let added: BTreeSet<String> = &names - &known;
+    let added: BTreeSet<String> = &names - &covered;
     if added.is_empty() && !stored.is_empty() {
         return;
     }
@@ -57,9 +57,9 @@ pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
     );
     let is_first = stored.is_empty();
     stored.extend(fresh.into_iter().filter(|sample| {
-        let before = known.len();
-        collect_names(sample, &mut known);
-        is_first || known.len() > before
+        let before = covered.len();
+        collect_names(sample, &mut covered);
+        is_first || covered.len() > before
     }));
     std::fs::write(path, encode(&stored)).expect("the source tree is writable");
 }

@@ -139,9 +139,9 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     ) -> Result<V::Value, Error> {
         // Uncovered variants come first, so that an enum that is rarely reached is covered too.
         let kind = (name, variants);
-        let turn = self.turns.entry(kind).and_modify(|turn| *turn += 1).or_default();
+        let round = self.turns.entry(kind).and_modify(|round| *round += 1).or_default();
         let uncovered = variants.iter().find(|variant| !self.covered.contains(&(kind, **variant)));
-        let variant = *uncovered.unwrap_or(&variants[*turn % variants.len()]);
+        let variant = *uncovered.unwrap_or(&variants[*round % variants.len()]);
         self.covered.insert((kind, variant));
         self.inside(kind, |sampler| visitor.visit_enum(Variant(variant, sampler)))
     }

@@ -31,8 +31,8 @@ fn credentials(file: &Path, registry: &str, user: &str, password: &str) {
 }
 
 fn is_denied(node: &Node, image: &str) {
-    let said = fails(node, "denied", image);
-    assert!(said.contains("401") && said.contains("credentials"), "{said}");
+    let error = fails(node, "denied", image);
+    assert!(error.contains("401") && error.contains("credentials"), "{error}");
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
         certificate: Some(create_ca(directory.path(), name, host)),
         ..Protection::default()
     };
-    let known = certificate("known", ADDRESS);
+    let trusted_cert = certificate("known", ADDRESS);
     let other = certificate("other", ADDRESS);
-    let elsewhere = certificate("elsewhere", "10.77.0.2");
+    let wrong_host = certificate("elsewhere", "10.77.0.2");
     let trusted = directory.path().join("trusted.pem");
     let cas = ["known-ca.pem", "elsewhere-ca.pem"];
     let cas = cas.map(|ca| std::fs::read(directory.path().join(ca)).expect("openssl made it"));
@@ -199,19 +199,19 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
             registry
         };
         [
-            start(ADDRESS, 5000, &known),
+            start(ADDRESS, 5000, &trusted_cert),
             start(ADDRESS, 5001, &other),
-            start(ADDRESS, 5002, &elsewhere),
-            start("localhost", 5003, &known),
+            start(ADDRESS, 5002, &wrong_host),
+            start("localhost", 5003, &trusted_cert),
         ]
     });
     runs(&node, "known", &registries[0].image("speaker:1"), "private");
-    let said = fails(&node, "other", &registries[1].image("speaker:1"));
-    assert!(said.contains("certificate") && said.contains("SSL_CERT_FILE"), "{said}");
-    let said = fails(&node, "elsewhere", &registries[2].image("speaker:1"));
-    assert!(said.contains("refused") && said.contains("not valid for name"), "{said}");
-    let said = fails(&node, "local", &registries[3].image("speaker:1"));
-    assert!(said.contains("HTTPS server"), "{said}");
+    let error = fails(&node, "other", &registries[1].image("speaker:1"));
+    assert!(error.contains("certificate") && error.contains("SSL_CERT_FILE"), "{error}");
+    let error = fails(&node, "elsewhere", &registries[2].image("speaker:1"));
+    assert!(error.contains("refused") && error.contains("not valid for name"), "{error}");
+    let error = fails(&node, "local", &registries[3].image("speaker:1"));
+    assert!(error.contains("HTTPS server"), "{error}");
 }
 
 #[test]
@@ -235,6 +235,6 @@ fn an_insecure_registry_uses_plain_http() {
         [start(5000), start(5001)]
     });
     runs(&node, "configured", &registries[0].image("speaker:1"), "plain");
-    let said = fails(&node, "other", &registries[1].image("speaker:1"));
-    assert!(said.contains("--insecure-registries"), "{said}");
+    let error = fails(&node, "other", &registries[1].image("speaker:1"));
+    assert!(error.contains("--insecure-registries"), "{error}");
 }

@@ -32,16 +32,16 @@ fn make_index(layout: &Path, name: &str, architectures: &[&str]) {
 /// An OCI layout with one name for two images: the one for another processor prints `wrong`, the
 /// one for this machine prints `right`.
 fn two_platforms(node: &Node, name: &str) -> PathBuf {
-    let here = host_architecture();
-    let there = if here == "arm64" { "amd64" } else { "arm64" };
+    let native = host_architecture();
+    let foreign = if native == "arm64" { "amd64" } else { "arm64" };
     let layout = node.root().join("layout");
-    for (architecture, word) in [(there, "wrong"), (here, "right")] {
-        let mut image = speaker(word);
+    for (architecture, message) in [(foreign, "wrong"), (native, "right")] {
+        let mut image = speaker(message);
         image.architecture = architecture.into();
         let archive = format!("docker-archive:{}", image.save(node.root()).display());
         skopeo_copy(node, &[], &archive, &format!("oci:{}:{architecture}", layout.display()));
     }
-    make_index(&layout, name, &[there, here]);
+    make_index(&layout, name, &[foreign, native]);
     layout
 }
 
@@ -68,26 +68,26 @@ fn the_right_platform_of_an_index_runs() {
 }
 
 fn is_listed_for_this_machine(node: &Node, image: &str) {
-    let here = format!("linux/{}", host_architecture());
+    let platform = format!("linux/{}", host_architecture());
     let listed = listed(node);
     let line = listed.lines().find(|line| line.starts_with(image));
-    assert!(line.is_some_and(|line| line.contains(&here)), "{listed}");
+    assert!(line.is_some_and(|line| line.contains(&platform)), "{listed}");
 }
 
 /// Load an archive, and check all output of the client when it has no terminal.
 fn load(node: &Node, archive: &Path, image: &str) {
     let output = node.bramble(&["load", &archive.display().to_string()]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {said}", archive.display());
-    assert_eq!(said, "", "a progress bar where no terminal is");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}: {stderr}", archive.display());
+    assert_eq!(stderr, "", "a progress bar where no terminal is");
     let printed = String::from_utf8_lossy(&output.stdout);
     let rest = printed.strip_prefix(&format!("loaded {image} (")).and_then(|r| r.split_once(")\n"));
     assert!(rest.is_some_and(|(size, rest)| !size.is_empty() && rest.is_empty()), "{printed:?}");
 }
 
 /// Compress an archive with a program of the machine.
-fn compressed(archive: &Path, program: &str, ending: &str) -> PathBuf {
-    let target = PathBuf::from(format!("{}.{ending}", archive.display()));
+fn compressed(archive: &Path, program: &str, extension: &str) -> PathBuf {
+    let target = PathBuf::from(format!("{}.{extension}", archive.display()));
     let mut pack = std::process::Command::new(program);
     pack.arg("-c").arg(archive);
     let output = pack.output().expect("the archive is packed");
@@ -102,14 +102,14 @@ fn layouts_load_with_any_compression() {
         return;
     }
     let node = Node::start();
-    for (word, layers, pack) in [
+    for (message, layers, pack) in [
         ("plain", "gzip", None),
         ("gzipped", "gzip", Some(("gzip", "gz"))),
         ("zstandard", "zstd", Some(("zstd", "zst"))),
     ] {
-        let image = format!("registry.example/packed/{word}:1");
-        let archive = node.root().join(format!("{word}-layout.tar"));
-        let from = format!("docker-archive:{}", speaker(word).save(node.root()).display());
+        let image = format!("registry.example/packed/{message}:1");
+        let archive = node.root().join(format!("{message}-layout.tar"));
+        let from = format!("docker-archive:{}", speaker(message).save(node.root()).display());
         let to = format!("oci-archive:{}:{image}", archive.display());
         skopeo_copy(&node, &["--dest-compress-format", layers], &from, &to);
         let kind = format!("tar+{layers}");
@@ -118,12 +118,12 @@ fn layouts_load_with_any_compression() {
         let contents = contents.output().expect("tar runs").stdout;
         assert!(String::from_utf8_lossy(&contents).contains(&kind), "no layer is {kind}");
         let archive = match pack {
-            Some((program, ending)) => compressed(&archive, program, ending),
+            Some((program, extension)) => compressed(&archive, program, extension),
             None => archive,
         };
         load(&node, &archive, &image);
         is_listed_for_this_machine(&node, &image);
-        runs(&node, word, &image, word);
+        runs(&node, message, &image, message);
     }
 }
 

@@ -34,9 +34,9 @@ pub struct AgentNode {
 
 impl AgentNode {
     pub fn new(record: Agent) -> Self {
-        let (paper, machine, seen) =
+        let (paper, host, handles) =
             (MemoryStorage::default(), SimulatedHost::new(), Arc::default());
-        Self { record, ledger_disk: paper, machine, handles: seen }
+        Self { record, ledger_disk: paper, machine: host, handles }
     }
 
     pub fn reconciling(&self) -> Option<ReconcilerHandle> {
@@ -55,9 +55,9 @@ impl AgentNode {
         let (sender, mut inbox) = mpsc::unbounded_channel();
         port.net.connect(me, sender);
         let (ledger, contents) = self.ledger_disk.open().expect("its own ledger is readable");
-        let (performer, boot_id) = (Arc::new(self.machine.clone()), self.machine.boot_id());
+        let (driver, boot_id) = (Arc::new(self.machine.clone()), self.machine.boot_id());
         let (reconciler, reconciling) =
-            Reconciler::recover(performer, ledger, contents, boot_id).await;
+            Reconciler::recover(driver, ledger, contents, boot_id).await;
         *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(reconciling.clone());
         tokio::spawn(reconciler.run(CancellationToken::new()));
         tokio::spawn(maintain_session(self.record, reconciling, port.clone(), masters, planted));
@@ -78,27 +78,27 @@ async fn maintain_session(
     planted: Option<Planted>,
 ) {
     let mut pause = REDIAL_MIN;
-    let mut turn = rand::rng().random_range(0..masters.len());
+    let mut master_index = rand::rng().random_range(0..masters.len());
     // Addresses are unused: the masters come from the world's list.
     let directory = Directory::default();
     loop {
-        let mut stream = port.dial(turn);
+        let mut stream = port.dial(master_index);
         if planted == Some(Planted::RunTwice) {
             stream = planted::forget_removals(stream, reconciling.clone());
         }
         let (receive, send) = split(stream);
         let mut welcomed = false;
-        let ended =
+        let result =
             run_session(&record, &reconciling, &directory, send, receive, || welcomed = true).await;
-        tracing::debug!(me = port.me, master = turn, welcomed, ?ended, "session ended");
+        tracing::debug!(me = port.me, master = master_index, welcomed, ?result, "session ended");
         if welcomed {
             reconciling.set_connected(false).await;
             pause = REDIAL_MIN;
         }
-        turn = (turn + 1) % masters.len();
-        if let Err(SessionError::NotLeading { leader: Some(leader), .. }) = ended {
+        master_index = (master_index + 1) % masters.len();
+        if let Err(SessionError::NotLeading { leader: Some(leader), .. }) = result {
             pause = REDIAL_MIN;
-            turn = masters.iter().position(|id| *id == leader).unwrap_or(turn);
+            master_index = masters.iter().position(|id| *id == leader).unwrap_or(master_index);
         }
         let jittered = pause.mul_f64(rand::rng().random_range(0.5..1.0));
         tokio::time::sleep(jittered).await;

@@ -80,18 +80,18 @@ impl Client {
         me: NodeIndex,
         masters: usize,
         rng: StdRng,
-        mut founding: Vec<Command>,
+        mut bootstrap_commands: Vec<Command>,
     ) -> Self {
         let (sender, inbox) = unbounded_channel();
         net.connect(me, sender);
-        founding.reverse();
+        bootstrap_commands.reverse();
         Self {
             me,
             masters,
             net,
             rng,
             inbox,
-            bootstrap_commands: founding,
+            bootstrap_commands: bootstrap_commands,
             pending: None,
             next_at: Duration::ZERO,
             next_id: 1,
@@ -111,11 +111,11 @@ impl Client {
 
     pub fn act(&mut self, now: Duration) {
         while let Ok(packet) = self.inbox.try_recv() {
-            if let Packet::ClientResponse { id, answer } = packet {
-                self.handle_response(now, id, answer);
+            if let Packet::ClientResponse { id, answer: response } = packet {
+                self.handle_response(now, id, response);
             }
         }
-        if self.pending.as_ref().is_some_and(|asked| now - asked.since >= REQUEST_TIMEOUT) {
+        if self.pending.as_ref().is_some_and(|request| now - request.since >= REQUEST_TIMEOUT) {
             self.retry(now, true);
         }
         if self.pending.is_none() && now >= self.next_at {
@@ -123,33 +123,33 @@ impl Client {
         }
     }
 
-    fn handle_response(&mut self, now: Duration, id: u64, answer: ClientResponse) {
-        if self.pending.as_ref().is_none_or(|asked| asked.id != id) {
+    fn handle_response(&mut self, now: Duration, id: u64, response: ClientResponse) {
+        if self.pending.as_ref().is_none_or(|request| request.id != id) {
             return;
         }
-        match answer {
+        match response {
             ClientResponse::Committed(index) => {
-                let Some(asked) = self.pending.take() else { return };
+                let Some(request) = self.pending.take() else { return };
                 self.acknowledged_at = now;
                 self.last_index = self.last_index.max(index);
-                match asked.intent {
+                match request.intent {
                     Intent::Bootstrap => drop(self.bootstrap_commands.pop()),
                     Intent::Marker(marker) => {
                         self.acknowledged.push(Acknowledged { index, marker });
                     }
-                    Intent::App(id, wanted) => {
-                        let known = match asked.lost {
+                    Intent::App(id, desired) => {
+                        let expected = match request.lost {
                             true => ExpectedApp::Indeterminate,
-                            false => ExpectedApp::Confirmed(wanted),
+                            false => ExpectedApp::Confirmed(desired),
                         };
-                        self.apps.insert(id, known);
+                        self.apps.insert(id, expected);
                     }
                 }
                 self.schedule_next(now);
             }
             ClientResponse::Rejected(_) => {
-                let Some(asked) = self.pending.take() else { return };
-                if matches!(asked.intent, Intent::Bootstrap) {
+                let Some(request) = self.pending.take() else { return };
+                if matches!(request.intent, Intent::Bootstrap) {
                     // An earlier attempt was accepted.
                     self.bootstrap_commands.pop();
                 }
@@ -167,17 +167,17 @@ impl Client {
     /// Moves on to the next master after a `NotLeader` response or an unknown outcome.
     fn retry(&mut self, now: Duration, lost: bool) {
         self.turn += 1;
-        let Some(mut asked) = self.pending.take() else { return };
+        let Some(mut request) = self.pending.take() else { return };
         self.next_at = now + RETRY_DELAY;
-        asked.lost |= lost;
-        if let Intent::App(id, _) = &asked.intent {
+        request.lost |= lost;
+        if let Intent::App(id, _) = &request.intent {
             // Not retried: the first attempt could still be applied after the client's next change.
             if lost {
                 self.apps.insert(id.clone(), ExpectedApp::Indeterminate);
                 return;
             }
         }
-        self.send_request(now, asked.intent, asked.command, asked.lost);
+        self.send_request(now, request.intent, request.command, request.lost);
     }
 
     fn send_request(&mut self, since: Duration, wish: Intent, command: Command, lost: bool) {
@@ -209,12 +209,12 @@ impl Client {
                 false,
             );
         }
-        let (id, change, wanted) = self.change();
+        let (id, change, desired) = self.change();
         let deployment_id = DeploymentId::new(format!("deployment-{}", self.next_id));
         let command = Command::ChangeApps { deployment_id, changes: vec![change], force: true };
         // Indeterminate until the response arrives.
         self.apps.insert(id.clone(), ExpectedApp::Indeterminate);
-        self.send_request(now, Intent::App(id, wanted), command, false);
+        self.send_request(now, Intent::App(id, desired), command, false);
     }
 
     /// A random change that the app's kind allows.
@@ -230,12 +230,12 @@ impl Client {
             return (id.clone(), AppChange::Remove(id), None);
         }
         let app = kind.app(id.clone(), &mut self.rng);
-        let wanted = Some((app.instances, app.cmd.clone()));
+        let desired = Some((app.instances, app.cmd.clone()));
         let change = match exists {
             true => AppChange::Update(app),
             false => AppChange::Create(app),
         };
-        (id, change, wanted)
+        (id, change, desired)
     }
 }
 

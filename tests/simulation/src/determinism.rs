@@ -60,8 +60,8 @@ pub fn now() -> Duration {
         return world;
     }
     // The runtime's clock was initialized from this clock, so both show the same time.
-    let here = tokio::time::Instant::now().into_std();
-    BEGIN.get().map_or(world, |begin| here.saturating_duration_since(*begin))
+    let instant = tokio::time::Instant::now().into_std();
+    BEGIN.get().map_or(world, |begin| instant.saturating_duration_since(*begin))
 }
 
 /// The time of the run at which monotonic clocks show `ms` milliseconds.

@@ -110,7 +110,7 @@ impl Faults {
         let mut soon = |ms: std::ops::Range<u64>| Duration::from_millis(self.rng.random_range(ms));
         let crash = now + soon(5..25);
         let back = crash + soon(1..20);
-        let (alone, together) = (now + soon(10..30), now + soon(1_000..2_500));
+        let (isolate_at, together) = (now + soon(10..30), now + soon(1_000..2_500));
         self.planned.push((crash, Fault::Crash(voter)));
         self.planned.push((back, Fault::Restart(voter)));
         for third in (0..self.masters).filter(|third| *third != voter && *third != candidate) {
@@ -118,7 +118,7 @@ impl Faults {
             self.planned.push((back, Fault::Heal(voter, third)));
             self.planned.push((back, Fault::Heal(third, voter)));
         }
-        self.isolate(alone, together, candidate);
+        self.isolate(isolate_at, together, candidate);
     }
 
     fn random_duration(&mut self) -> Duration {

@@ -225,7 +225,7 @@ impl Driver for SimulatedHost {
         if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
             return Err(TerminalStatus::failed("no such program"));
         }
-        let made = Process {
+        let process = Process {
             app_id: task.app_id.as_str().to_string(),
             resources: task.spec.resources,
             restarted,
@@ -235,7 +235,7 @@ impl Driver for SimulatedHost {
             lasts: run_time(&task.spec.command),
             lease_ends: None,
         };
-        self.processes().insert(task.task_id.clone(), made);
+        self.processes().insert(task.task_id.clone(), process);
         Ok(SimulatedContainer { machine: self.clone(), id: task.task_id.clone() })
     }
 
@@ -250,11 +250,11 @@ impl Driver for SimulatedHost {
         _: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
         let found = |(id, b): (&TaskId, &Process)| {
-            let held = SimulatedContainer { machine: self.clone(), id: id.clone() };
+            let container = SimulatedContainer { machine: self.clone(), id: id.clone() };
             let found = match &b.ended {
                 Some(exit) => RecoveredTask::Exited(ContainerExit::Exited(exit.clone())),
-                None if b.started => RecoveredTask::Running(held),
-                None => RecoveredTask::Created(held),
+                None if b.started => RecoveredTask::Running(container),
+                None => RecoveredTask::Created(container),
             };
             (id.clone(), found)
         };

@@ -61,8 +61,8 @@ struct LastHeartbeats(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl LastHeartbeats {
     fn note(&self, node: &NodeId) {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.insert(node.clone(), Instant::now());
+        let mut heartbeats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        heartbeats.insert(node.clone(), Instant::now());
     }
 }
 
@@ -150,7 +150,7 @@ impl MasterNode {
             directory,
         );
         let dispatcher = Arc::new(dispatcher);
-        let heard = Arc::new(LastHeartbeats::default());
+        let heartbeats = Arc::new(LastHeartbeats::default());
         let control = Control {
             store: store.clone(),
             propose,
@@ -159,7 +159,7 @@ impl MasterNode {
             streams: dispatcher.clone(),
             own: self.id,
             membership: Arc::new(Members(consensus.clone())),
-            contacts: heard.clone(),
+            contacts: heartbeats.clone(),
             voter_grace: VOTER_GRACE,
             update_grace: Duration::ZERO,
             rebalance: true,
@@ -180,7 +180,7 @@ impl MasterNode {
                         body,
                     ));
                 }
-                Some(Packet::Hello { from }) => heard.note(&masters[from]),
+                Some(Packet::Hello { from }) => heartbeats.note(&masters[from]),
                 Some(Packet::ClientRequest { from, id, command }) => {
                     tokio::spawn(propose_for(consensus.clone(), port.clone(), from, id, *command));
                 }
@@ -220,14 +220,14 @@ async fn propose_for(
     id: u64,
     command: Command,
 ) {
-    let answer = match consensus.propose(command).await {
+    let response = match consensus.propose(command).await {
         Ok(committed) => ClientResponse::Committed(committed.index),
         Err(ProposeError::Rejected(rejection)) => ClientResponse::Rejected(rejection.to_string()),
         Err(large @ ProposeError::TooLarge { .. }) => ClientResponse::Rejected(large.to_string()),
         Err(ProposeError::NotLeader) => ClientResponse::NotLeader,
         Err(ProposeError::Unavailable(why)) => ClientResponse::Unknown(why),
     };
-    port.net.send(port.me, from, Packet::ClientResponse { id, answer });
+    port.net.send(port.me, from, Packet::ClientResponse { id, answer: response });
 }
 
 /// Runs the leader loops while this master is the leader, like `master::server`.
@@ -238,16 +238,16 @@ async fn run_leader_loops(
 ) {
     let mut leadership = consensus.leadership();
     loop {
-        let own = match leadership.wait_for(|seen| seen.is_leader).await {
-            Ok(seen) => seen.term,
+        let leader_term = match leadership.wait_for(|current| current.is_leader).await {
+            Ok(current) => current.term,
             Err(_) => return,
         };
         let term = CancellationToken::new();
         let loops = tokio::spawn(control::run(control.clone(), term.clone()));
-        let (watch, ended) = (dispatcher.clone(), term.clone());
-        let watch = tokio::spawn(async move { watch.watch(AGENT_TIMEOUT, ended).await });
+        let (watch, cancelled) = (dispatcher.clone(), term.clone());
+        let watch = tokio::spawn(async move { watch.watch(AGENT_TIMEOUT, cancelled).await });
         // A later term means that this master lost leadership, at least briefly.
-        if leadership.wait_for(|seen| !seen.is_leader || seen.term != own).await.is_err() {
+        if leadership.wait_for(|current| !current.is_leader || current.term != leader_term).await.is_err() {
             return;
         }
         term.cancel();

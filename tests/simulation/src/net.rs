@@ -118,11 +118,11 @@ struct Inner {
 pub struct Net(Arc<Mutex<Inner>>);
 
 impl Net {
-    pub fn new(seed: u64, places: usize, trace: Trace) -> Self {
+    pub fn new(seed: u64, node_count: usize, trace: Trace) -> Self {
         let inner = Inner {
             now: Duration::ZERO,
             rng: StdRng::seed_from_u64(seed),
-            inboxes: (0..places).map(|_| None).collect(),
+            inboxes: (0..node_count).map(|_| None).collect(),
             in_flight: BTreeMap::new(),
             sent: 0,
             streams: BTreeMap::new(),
@@ -139,20 +139,20 @@ impl Net {
     }
 
     /// Connects a node. Its packets go to `inbox`.
-    pub fn connect(&self, place: NodeIndex, inbox: UnboundedSender<Packet>) {
-        self.lock().inboxes[place] = Some(inbox);
+    pub fn connect(&self, node_index: NodeIndex, inbox: UnboundedSender<Packet>) {
+        self.lock().inboxes[node_index] = Some(inbox);
     }
 
     /// Disconnects a node without notifying its peers.
-    pub fn disconnect(&self, place: NodeIndex) {
+    pub fn disconnect(&self, node_index: NodeIndex) {
         let mut inner = self.lock();
-        inner.inboxes[place] = None;
+        inner.inboxes[node_index] = None;
     }
 
     /// Closes the old streams of a node that is restarting.
-    pub fn reset(&self, place: NodeIndex) {
+    pub fn reset(&self, node_index: NodeIndex) {
         let mut inner = self.lock();
-        let old: Vec<u64> = inner.streams_of(place);
+        let old: Vec<u64> = inner.streams_of(node_index);
         for line in old {
             inner.drop_stream(line);
         }
@@ -171,10 +171,10 @@ impl Net {
         };
     }
 
-    pub fn note(&self, numbers: &[u64], words: impl FnOnce() -> String) {
+    pub fn note(&self, numbers: &[u64], describe: impl FnOnce() -> String) {
         let mut inner = self.lock();
         let now = inner.now;
-        inner.trace.note(now, numbers, words);
+        inner.trace.note(now, numbers, describe);
     }
 
     pub fn sum(&self) -> (u64, u64) {
@@ -290,29 +290,29 @@ impl Inner {
         let mut arrived = Vec::new();
         let Some(line) = self.streams.get_mut(&id) else { return };
         line.silent_since = None;
-        for end in 0..2 {
-            while line.in_flight[end].front().is_some_and(|(due, _)| *due <= now) {
-                let Some((_, what)) = line.in_flight[end].pop_front() else { break };
-                arrived.push((line.ends[1 - end], line.ends[end], what));
+        for side in 0..2 {
+            while line.in_flight[side].front().is_some_and(|(due, _)| *due <= now) {
+                let Some((_, what)) = line.in_flight[side].pop_front() else { break };
+                arrived.push((line.ends[1 - side], line.ends[side], what));
             }
         }
         for (from, to, what) in arrived {
-            let ends = matches!(what, Segment::End);
+            let is_end = matches!(what, Segment::End);
             let packet = match what {
                 Segment::Open => Packet::Open { line: id, from },
                 Segment::Bytes(body) => Packet::Bytes { line: id, body },
                 Segment::End => Packet::End { line: id },
             };
             self.deliver_packet(from, to, packet);
-            if ends {
+            if is_end {
                 // Closing one direction ends the whole session.
                 self.streams.remove(&id);
             }
         }
     }
 
-    fn streams_of(&self, place: NodeIndex) -> Vec<u64> {
-        let of_place = self.streams.iter().filter(|(_, line)| line.ends.contains(&place));
+    fn streams_of(&self, node_index: NodeIndex) -> Vec<u64> {
+        let of_place = self.streams.iter().filter(|(_, line)| line.ends.contains(&node_index));
         of_place.map(|(id, _)| *id).collect()
     }
 
@@ -335,7 +335,7 @@ impl Packet {
             Packet::ClientRequest { id, command, .. } => {
                 format!("client request {id}: {command:?}")
             }
-            Packet::ClientResponse { id, answer } => format!("client response {id}: {answer:?}"),
+            Packet::ClientResponse { id, answer: response } => format!("client response {id}: {response:?}"),
             Packet::Open { line, .. } => format!("stream {line} opened"),
             Packet::Bytes { line, body } => format!("stream {line}: {} bytes", body.len()),
             Packet::End { line } => format!("stream {line} closed"),
@@ -348,7 +348,7 @@ impl Packet {
             Packet::Reply { id, body } => digest(body) ^ id.rotate_left(8),
             Packet::Hello { .. } => 5,
             Packet::ClientRequest { id, .. } => *id,
-            Packet::ClientResponse { id, answer } => match answer {
+            Packet::ClientResponse { id, answer: response } => match response {
                 ClientResponse::Committed(index) => id.rotate_left(16) ^ index,
                 ClientResponse::Rejected(_) => id.rotate_left(17),
                 ClientResponse::NotLeader => id.rotate_left(18),

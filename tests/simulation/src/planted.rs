@@ -126,26 +126,26 @@ impl Propose for EarlyAckProposer {
         }
         let propose = self.0.clone();
         tokio::spawn(async move { propose.propose_for(command, requester).await });
-        let told = Committed { index: 0, events: Vec::new() };
-        Box::pin(std::future::ready(Ok(told)))
+        let committed = Committed { index: 0, events: Vec::new() };
+        Box::pin(std::future::ready(Ok(committed)))
     }
 }
 
 /// Wraps the agent's end of a session so that the agent keeps tasks that a full assignment set
 /// omits.
 pub fn forget_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> DuplexStream {
-    let (near, far) = duplex(PIPE_BYTES);
+    let (local, remote) = duplex(PIPE_BYTES);
     tokio::spawn(async move {
         let (mut from_master, mut to_master) = split(master);
-        let (mut from_agent, mut to_agent) = split(far);
+        let (mut from_agent, mut to_agent) = split(remote);
         let down = async {
-            while let Ok(Some(mut said)) = read_frame::<ToAgent>(&mut from_master).await {
-                if let ToAgent::Assignments(set) = &mut said
+            while let Ok(Some(mut message)) = read_frame::<ToAgent>(&mut from_master).await {
+                if let ToAgent::Assignments(set) = &mut message
                     && set.base.is_none()
                 {
                     set.base = Some(reconciling.held.borrow().generation);
                 }
-                if write_frame(&mut to_agent, &said).await.is_err() {
+                if write_frame(&mut to_agent, &message).await.is_err() {
                     return;
                 }
             }
@@ -156,5 +156,5 @@ pub fn forget_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> D
             _ = copy(&mut from_agent, &mut to_master) => {}
         }
     });
-    near
+    local
 }

@@ -54,7 +54,7 @@ impl Port {
 
     /// Sends a request to another master. Never resolves if the reply is lost.
     pub async fn request(&self, to: NodeIndex, body: Vec<u8>) -> Vec<u8> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let id = {
             let mut pending = self.pending();
             pending.next += 1;
@@ -64,7 +64,7 @@ impl Port {
         };
         let _asked = RequestGuard(self, id);
         self.net.send(self.me, to, Packet::Request { from: self.me, id, body });
-        match answer.await {
+        match response.await {
             Ok(body) => body,
             Err(_) => std::future::pending().await,
         }
@@ -79,22 +79,22 @@ impl Port {
     /// Returns the local end of a stream and a counter of its received packets. The stream closes
     /// when the local end is dropped or the network closes it.
     pub fn attach(self: &Arc<Self>, line: u64) -> (DuplexStream, Arc<AtomicU64>) {
-        let (near, far) = duplex(PIPE_BYTES);
+        let (local, remote) = duplex(PIPE_BYTES);
         let (sender, incoming) = mpsc::unbounded_channel();
         let packets = Arc::new(AtomicU64::new(0));
-        let end = LocalEnd { bytes: sender, packets: packets.clone() };
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(line, end);
-        tokio::spawn(self.clone().pump(line, far, incoming));
-        (near, packets)
+        let local_end = LocalEnd { bytes: sender, packets: packets.clone() };
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(line, local_end);
+        tokio::spawn(self.clone().pump(line, remote, incoming));
+        (local, packets)
     }
 
     async fn pump(
         self: Arc<Self>,
         line: u64,
-        far: DuplexStream,
+        remote: DuplexStream,
         mut incoming: mpsc::UnboundedReceiver<Option<Vec<u8>>>,
     ) {
-        let (mut read, mut write) = split(far);
+        let (mut read, mut write) = split(remote);
         let outward = async {
             let mut bytes = vec![0; PIPE_BYTES];
             loop {
@@ -138,10 +138,10 @@ impl Port {
             other => return Some(other),
         };
         let lines = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(near) = lines.get(&line) {
-            near.packets.fetch_add(1, Ordering::Relaxed);
+        if let Some(local) = lines.get(&line) {
+            local.packets.fetch_add(1, Ordering::Relaxed);
             // A stream that has just ended receives nothing more.
-            let _ = near.bytes.send(bytes);
+            let _ = local.bytes.send(bytes);
         }
         None
     }

@@ -136,9 +136,9 @@ impl Run {
         what: &str,
         ready: impl Fn(&World) -> bool,
     ) -> Result<(), String> {
-        let end = self.world.now + max;
+        let deadline = self.world.now + max;
         while !ready(&self.world) {
-            if self.world.now > end {
+            if self.world.now > deadline {
                 return Err(self.failed("liveness", &format!("{what}: not within {max:?}")));
             }
             self.tick()?;
@@ -153,13 +153,13 @@ impl Run {
     }
 
     fn check_invariants(&mut self, last: bool) -> Result<(), String> {
-        let sight = WorldView { world: &self.world };
+        let view = WorldView { world: &self.world };
         for invariant in &mut self.invariants {
-            let seen = match last {
-                true => invariant.check_final(&sight),
-                false => invariant.check(&sight),
+            let result = match last {
+                true => invariant.check_final(&view),
+                false => invariant.check(&view),
             };
-            if let Err(why) = seen {
+            if let Err(why) = result {
                 let name = invariant.name();
                 return Err(self.failed(name, &why));
             }

@@ -18,15 +18,15 @@ impl Trace {
         Self { printed, ..Self::default() }
     }
 
-    /// Records an event. `numbers` go into the digest, and `words` into the printed line.
-    pub fn note(&mut self, now: Duration, numbers: &[u64], words: impl FnOnce() -> String) {
+    /// Records an event. `numbers` go into the digest, and `describe` into the printed line.
+    pub fn note(&mut self, now: Duration, numbers: &[u64], describe: impl FnOnce() -> String) {
         self.events += 1;
         self.mix(u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
         for number in numbers {
             self.mix(*number);
         }
         if self.printed {
-            println!("{:>9.3} {}", now.as_secs_f64(), words());
+            println!("{:>9.3} {}", now.as_secs_f64(), describe());
         }
     }
 

@@ -59,29 +59,29 @@ pub struct World {
     votes: [Option<(u64, u64)>; MASTERS],
 }
 
-/// The id of the node at `place`; its first 16 digits are its Raft id.
-fn node_id(place: NodeIndex) -> NodeId {
-    NodeId::new(format!("{:016x}{}", place + 1, "0".repeat(48)))
+/// The id of the node at `node_index`; its first 16 digits are its Raft id.
+fn node_id(node_index: NodeIndex) -> NodeId {
+    NodeId::new(format!("{:016x}{}", node_index + 1, "0".repeat(48)))
 }
 
-fn record(place: NodeIndex) -> Agent {
+fn record(node_index: NodeIndex) -> Agent {
     Agent {
-        id: node_id(place).agent(),
-        name: format!("agent-{place}"),
+        id: node_id(node_index).agent(),
+        name: format!("agent-{node_index}"),
         total: Resources { cpus_milli: CPUS_MILLI, ..Resources::default() },
         ports: Vec::new(),
-        attributes: BTreeMap::from([("rack".into(), format!("r{}", place % 2))]),
+        attributes: BTreeMap::from([("rack".into(), format!("r{}", node_index % 2))]),
         reachable: true,
         reach: <_>::default(),
     }
 }
 
-fn node(place: NodeIndex) -> model::Node {
+fn node(node_index: NodeIndex) -> model::Node {
     model::Node {
-        id: node_id(place),
-        name: format!("node-{place}"),
-        role: if place < MASTERS { NodeRole::Master } else { NodeRole::Agent },
-        public_key: vec![u8::try_from(place).expect("few places")],
+        id: node_id(node_index),
+        name: format!("node-{node_index}"),
+        role: if node_index < MASTERS { NodeRole::Master } else { NodeRole::Agent },
+        public_key: vec![u8::try_from(node_index).expect("few places")],
         admitted_at: Time(0),
     }
 }
@@ -100,7 +100,7 @@ fn bootstrap_commands() -> Vec<Command> {
     };
     let raise = Command::RaiseLevel { level: LEVEL };
     let mut commands = vec![Command::Found { cluster, founder: node(0) }, raise];
-    commands.extend((1..NODES).map(|place| Command::AdmitNode { node: node(place) }));
+    commands.extend((1..NODES).map(|node_index| Command::AdmitNode { node: node(node_index) }));
     commands
 }
 
@@ -114,9 +114,9 @@ impl World {
     ) -> Self {
         let ids: Vec<NodeId> = (0..NODES).map(node_id).collect();
         let key = NodeKey::generate().expect("a key");
-        let masters = (0..MASTERS).map(|place| MasterNode {
-            id: ids[place].clone(),
-            dir: dir.join(format!("master-{place}")),
+        let masters = (0..MASTERS).map(|node_index| MasterNode {
+            id: ids[node_index].clone(),
+            dir: dir.join(format!("master-{node_index}")),
             disk: Arc::new(FakeDisk::new(planted == Some(Planted::UnsyncedVote))),
             key: key.clone(),
             handles: Arc::new(Mutex::new(None)),
@@ -134,14 +134,14 @@ impl World {
             net,
             nodes: nodes.collect(),
             masters: masters.collect(),
-            agents: (MASTERS..NODES).map(|place| AgentNode::new(record(place))).collect(),
+            agents: (MASTERS..NODES).map(|node_index| AgentNode::new(record(node_index))).collect(),
             ids: Arc::new(ids),
             rng,
             planted,
             votes: [None; MASTERS],
         };
-        for place in 0..NODES {
-            world.start(place);
+        for node_index in 0..NODES {
+            world.start(node_index);
         }
         world
     }
@@ -154,12 +154,12 @@ impl World {
         self.client.act(self.now);
         // The order varies from tick to tick.
         let first = self.rng.random_range(0..NODES);
-        for place in (0..NODES).map(|turn| (first + turn) % NODES) {
-            let node = &self.nodes[place];
+        for node_index in (0..NODES).map(|offset| (first + offset) % NODES) {
+            let node = &self.nodes[node_index];
             determinism::set_wall_offset(node.wall_offset_ms);
             if let Some(runtime) = &node.runtime {
-                let end = self.now - node.began;
-                runtime.block_on(async { tokio::time::sleep_until(node.epoch + end).await });
+                let uptime = self.now - node.began;
+                runtime.block_on(async { tokio::time::sleep_until(node.epoch + uptime).await });
             }
         }
         for agent in &self.agents {
@@ -180,45 +180,45 @@ impl World {
     /// Masters that have voted since the last call, and their candidates.
     pub fn voted(&mut self) -> Vec<(NodeIndex, NodeIndex)> {
         let mut voted = Vec::new();
-        for (place, master) in self.masters.iter().enumerate() {
+        for (node_index, master) in self.masters.iter().enumerate() {
             let vote = master.disk.vote();
-            if let Some((_, raft_id)) = vote.filter(|_| vote > self.votes[place]) {
+            if let Some((_, raft_id)) = vote.filter(|_| vote > self.votes[node_index]) {
                 let candidate = usize::try_from(raft_id - 1).expect("few masters");
-                voted.push((place, candidate));
+                voted.push((node_index, candidate));
             }
-            self.votes[place] = vote;
+            self.votes[node_index] = vote;
         }
         voted
     }
 
     pub fn inject(&mut self, fault: Fault) {
         match fault {
-            Fault::Crash(place) => self.stop(place),
-            Fault::Reboot(place) => {
-                self.stop(place);
-                if let Some(agent) = place.checked_sub(MASTERS) {
+            Fault::Crash(node_index) => self.stop(node_index),
+            Fault::Reboot(node_index) => {
+                self.stop(node_index);
+                if let Some(agent) = node_index.checked_sub(MASTERS) {
                     self.agents[agent].machine.reboot();
                 }
             }
-            Fault::Restart(place) => self.start(place),
+            Fault::Restart(node_index) => self.start(node_index),
             Fault::Partition(from, to) => self.net.set_partitioned(from, to, true),
             Fault::Heal(from, to) => self.net.set_partitioned(from, to, false),
             Fault::LinkQuality(weather) => self.net.set_link_quality(weather),
-            Fault::Clock(place, offset) => self.nodes[place].wall_offset_ms = offset,
-            Fault::DiskFull(place, full) => self.masters[place].disk.set_full(full),
+            Fault::Clock(node_index, offset) => self.nodes[node_index].wall_offset_ms = offset,
+            Fault::DiskFull(node_index, full) => self.masters[node_index].disk.set_full(full),
             Fault::CorruptLog { master, position, tail } => {
                 self.stop(master);
                 self.masters[master].disk.corrupt(position, tail);
                 self.start(master);
             }
-            Fault::LoseLedger(place) => {
-                self.inject(Fault::Reboot(place));
-                self.agents[place - MASTERS].ledger_disk = <_>::default();
-                self.start(place);
+            Fault::LoseLedger(node_index) => {
+                self.inject(Fault::Reboot(node_index));
+                self.agents[node_index - MASTERS].ledger_disk = <_>::default();
+                self.start(node_index);
             }
-            Fault::RemoveMaster(place) => {
-                self.stop(place);
-                let (node_id, join_secret_sha256) = (node_id(place), String::new());
+            Fault::RemoveMaster(node_index) => {
+                self.stop(node_index);
+                let (node_id, join_secret_sha256) = (node_id(node_index), String::new());
                 self.propose(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
             }
         }
@@ -232,8 +232,8 @@ impl World {
             insides.any(|inside| inside.store.read(|state| state.removed.contains_key(id)))
         };
         if self.now.as_millis().is_multiple_of(500) {
-            let places = (0..MASTERS).filter(|place| removed(&node_id(*place)));
-            places.for_each(|place| self.propose(Command::AdmitNode { node: node(place) }));
+            let node_indexes = (0..MASTERS).filter(|node_index| removed(&node_id(*node_index)));
+            node_indexes.for_each(|node_index| self.propose(Command::AdmitNode { node: node(node_index) }));
         }
     }
 
@@ -257,57 +257,57 @@ impl World {
                 self.net.set_partitioned(from, to, false);
             }
         }
-        for place in 0..NODES {
-            self.start(place);
+        for node_index in 0..NODES {
+            self.start(node_index);
         }
         self.net.note(&[8], || "all faults healed".into());
     }
 
-    fn start(&mut self, place: NodeIndex) {
-        if self.nodes[place].runtime.is_some() {
+    fn start(&mut self, node_index: NodeIndex) {
+        if self.nodes[node_index].runtime.is_some() {
             return;
         }
-        self.net.reset(place);
+        self.net.reset(node_index);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime");
         let (net, planted) = (self.net.clone(), self.planted);
         let masters = Arc::new(self.ids[..MASTERS].to_vec());
-        match place.checked_sub(MASTERS) {
+        match node_index.checked_sub(MASTERS) {
             None => {
-                let master = self.masters[place].clone();
-                let founds = place == 0 && self.nodes[place].incarnation == 0;
+                let master = self.masters[node_index].clone();
+                let founds = node_index == 0 && self.nodes[node_index].incarnation == 0;
                 let ids = self.ids.clone();
-                runtime.spawn(master.run(net, place, ids, masters, founds, planted));
+                runtime.spawn(master.run(net, node_index, ids, masters, founds, planted));
             }
             Some(agent) => {
                 let agent = self.agents[agent].clone();
-                runtime.spawn(agent.run(net, place, masters, planted));
+                runtime.spawn(agent.run(net, node_index, masters, planted));
             }
         }
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         node.incarnation += 1;
         node.began = self.now;
         node.epoch = runtime.block_on(async { Instant::now() });
         node.runtime = Some(runtime);
     }
 
-    fn stop(&mut self, place: NodeIndex) {
-        let Some(runtime) = self.nodes[place].runtime.take() else { return };
-        self.net.disconnect(place);
-        match place.checked_sub(MASTERS) {
+    fn stop(&mut self, node_index: NodeIndex) {
+        let Some(runtime) = self.nodes[node_index].runtime.take() else { return };
+        self.net.disconnect(node_index);
+        match node_index.checked_sub(MASTERS) {
             None => {
-                let seen = &self.masters[place].handles;
-                seen.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let handles = &self.masters[node_index].handles;
+                handles.lock().unwrap_or_else(PoisonError::into_inner).take();
             }
             Some(agent) => {
-                let seen = &self.agents[agent].handles;
-                seen.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let handles = &self.agents[agent].handles;
+                handles.lock().unwrap_or_else(PoisonError::into_inner).take();
             }
         }
         drop(runtime);
-        if place < MASTERS {
-            let kept = self.rng.random_range(0..4);
-            self.masters[place].disk.crash(kept);
+        if node_index < MASTERS {
+            let retained = self.rng.random_range(0..4);
+            self.masters[node_index].disk.crash(retained);
         }
     }
 }

@@ -35,13 +35,13 @@ pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
     let stuck = stuck.unwrap_or_default();
     let position = around.iter().filter(|operation| operation.invoked <= stuck).count();
     let first = position.saturating_sub(SHOWN_MAX / 2);
-    let shown: Vec<String> = around
+    let lines: Vec<String> = around
         .iter()
         .skip(first)
         .take(SHOWN_MAX)
         .map(|operation| format!("{operation:?}"))
         .collect();
-    Err(format!("the history is not linearizable around {stuck}:\n{}", shown.join("\n")))
+    Err(format!("the history is not linearizable around {stuck}:\n{}", lines.join("\n")))
 }
 
 /// Give every request an end, and leave out those that prove nothing.
@@ -49,8 +49,8 @@ fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
     let mut first_seen: HashMap<Value, u64> = HashMap::new();
     for operation in history {
         if let (Kind::Read(value), End::Completed(at)) = (operation.kind, operation.end) {
-            let seen = first_seen.entry(value).or_insert(at);
-            *seen = (*seen).min(at);
+            let earliest = first_seen.entry(value).or_insert(at);
+            *earliest = (*earliest).min(at);
         }
     }
     let mut closed = Vec::new();
@@ -58,15 +58,15 @@ fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
         let to = match (operation.kind, operation.end) {
             (_, End::Completed(at)) => at,
             (Kind::Read(_), _) => continue,
-            (Kind::Write(value), end) => match (first_seen.get(&value), end) {
+            (Kind::Write(value), outcome) => match (first_seen.get(&value), outcome) {
                 (None, _) => continue,
                 (Some(_), End::Refused) => {
                     return Err(format!("refused, and yet it was read: {operation:?}"));
                 }
-                (Some(seen), _) if *seen < operation.invoked => {
+                (Some(earliest), _) if *earliest < operation.invoked => {
                     return Err(format!("read before it was written: {operation:?}"));
                 }
-                (Some(seen), _) => *seen,
+                (Some(earliest), _) => *earliest,
             },
         };
         closed.push(Interval { kind: operation.kind, from: operation.invoked, to, origin });
@@ -97,32 +97,32 @@ impl Timeline {
         }
         // If the times are equal, beginnings come first: those requests overlap.
         times.sort_unstable();
-        let mut places = vec![(HEAD, HEAD); requests.len()];
+        let mut positions = vec![(HEAD, HEAD); requests.len()];
         let mut events = vec![(usize::MAX, false)];
         for (_, is_end, number) in times {
             match is_end {
-                false => places[number].0 = events.len(),
-                true => places[number].1 = events.len(),
+                false => positions[number].0 = events.len(),
+                true => positions[number].1 = events.len(),
             }
             events.push((number, is_end));
         }
         // A ring: after the last event comes the head.
         let count = events.len();
-        let next = (0..count).map(|place| (place + 1) % count).collect();
-        let previous = (0..count).map(|place| (place + count - 1) % count).collect();
-        Self { events, next, previous, places }
+        let next = (0..count).map(|index| (index + 1) % count).collect();
+        let previous = (0..count).map(|index| (index + count - 1) % count).collect();
+        Self { events, next, previous, places: positions }
     }
 
-    fn unlink(&mut self, place: usize) {
-        let (before, after) = (self.previous[place], self.next[place]);
+    fn unlink(&mut self, index: usize) {
+        let (before, after) = (self.previous[index], self.next[index]);
         self.next[before] = after;
         self.previous[after] = before;
     }
 
-    fn relink(&mut self, place: usize) {
-        let (before, after) = (self.previous[place], self.next[place]);
-        self.next[before] = place;
-        self.previous[after] = place;
+    fn relink(&mut self, index: usize) {
+        let (before, after) = (self.previous[index], self.next[index]);
+        self.next[before] = index;
+        self.previous[after] = index;
     }
 
     fn lift(&mut self, request: usize) {
@@ -147,9 +147,9 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
     let mut been: HashSet<(Vec<u64>, Value)> = HashSet::new();
     let mut order: Vec<(usize, Value)> = Vec::new();
     let mut longest: Vec<usize> = Vec::new();
-    let mut place = timeline.next[HEAD];
+    let mut cursor = timeline.next[HEAD];
     while timeline.next[HEAD] != HEAD {
-        let (request, is_end) = timeline.events[place];
+        let (request, is_end) = timeline.events[cursor];
         if is_end {
             // This request must already have happened: undo the latest choice.
             let Some((latest, before)) = order.pop() else {
@@ -158,7 +158,7 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
             done[latest / 64] &= !(1 << (latest % 64));
             value = before;
             timeline.put_back(latest);
-            place = timeline.next[timeline.places[latest].0];
+            cursor = timeline.next[timeline.places[latest].0];
             continue;
         }
         let after = match requests[request].kind {
@@ -175,9 +175,9 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
                 }
                 (done, value) = (then, after);
                 timeline.lift(request);
-                place = timeline.next[HEAD];
+                cursor = timeline.next[HEAD];
             }
-            _ => place = timeline.next[place],
+            _ => cursor = timeline.next[cursor],
         }
     }
     Ok(())

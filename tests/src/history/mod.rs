@@ -96,8 +96,8 @@ pub fn acknowledged(history: &[Operation]) -> usize {
 mod tests {
     use super::*;
 
-    fn write(value: Value, invoked: u64, end: End) -> Operation {
-        Operation { client: 0, node: 0, kind: Kind::Write(value), invoked, end }
+    fn write(value: Value, invoked: u64, outcome: End) -> Operation {
+        Operation { client: 0, node: 0, kind: Kind::Write(value), invoked, end: outcome }
     }
 
     #[test]

@@ -40,8 +40,8 @@ pub struct Lab {
 
 impl Host {
     /// Creates a host that starts bramble with this subcommand.
-    pub fn new(name: &str, verb: &str) -> Self {
-        let builder = Node::builder().name(name).role(verb).own_boot();
+    pub fn new(name: &str, role: &str) -> Self {
+        let builder = Node::builder().name(name).role(role).own_boot();
         Self { name: name.into(), builder, nat: false }
     }
 
@@ -72,13 +72,13 @@ pub fn can_set_up(test: &str) -> bool {
 impl Lab {
     /// Set the hosts up, with cables and with addresses of one network. Does not start bramble.
     pub fn new(plans: Vec<Host>) -> Self {
-        let places = HostSlots::take(plans.len());
+        let slots = HostSlots::take(plans.len());
         let hosts: Vec<Node> = plans.iter().map(|plan| plan.builder.clone().prepare()).collect();
         let networks = hosts.iter().map(|host| AtomicU32::new(host.network_pid())).collect();
         let addresses = (0..hosts.len()).map(|host| address(0, host)).collect();
         let switch = Switch::new();
         let networks = Arc::new(networks);
-        let lab = Self { hosts, plans, networks, addresses, switch, _slots: places };
+        let lab = Self { hosts, plans, networks, addresses, switch, _slots: slots };
         for host in 0..lab.hosts.len() {
             lab.switch.plug(host, lab.hosts[host].network_pid(), lab.plans[host].nat);
         }
@@ -91,8 +91,8 @@ impl Lab {
     }
 
     fn assign_addresses(&self, hosts: &[usize]) {
-        let given = |host: &usize| (self.pid(*host), format!("{}/24", self.addresses[*host]));
-        switch::renumber(&hosts.iter().map(given).collect::<Vec<_>>());
+        let assignment = |host: &usize| (self.pid(*host), format!("{}/24", self.addresses[*host]));
+        switch::renumber(&hosts.iter().map(assignment).collect::<Vec<_>>());
     }
 
     /// The numbers of all hosts.

@@ -42,11 +42,11 @@ struct Client {
 }
 
 /// Returns the register's value in a response, or `None` if the response failed or is stale.
-fn register_value(answer: &Response) -> Option<Value> {
-    if answer.status != 200 || answer.header(STALE).is_some() {
+fn register_value(response: &Response) -> Option<Value> {
+    if response.status != 200 || response.header(STALE).is_some() {
         return None;
     }
-    answer.json()["app"]["env"]["VALUE"].as_str()?.parse().ok()
+    response.json()["app"]["env"]["VALUE"].as_str()?.parse().ok()
 }
 
 impl Lab {
@@ -57,9 +57,9 @@ impl Lab {
                 "env":{{"VALUE":"{INITIAL}"}}}}"#
         );
         crate::eventually("the register", || {
-            let made =
+            let response =
                 self.node(0).request("POST", "/v2/apps", Some(&app), REQUEST_TIMEOUT).ok()?;
-            matches!(made.status, 201 | 409).then_some(())
+            matches!(response.status, 201 | 409).then_some(())
         });
         let (start, stop) = (Instant::now(), Arc::new(AtomicBool::new(false)));
         let values = Arc::new(AtomicU64::new(INITIAL + 1));
@@ -157,24 +157,24 @@ impl Client {
         let writes = self.random_below(2) == 0;
         let network = self.networks[node].load(Ordering::SeqCst);
         let operation =
-            |kind, invoked, end| Some(Operation { client: self.number, node, kind, invoked, end });
+            |kind, invoked, outcome| Some(Operation { client: self.number, node, kind, invoked, end: outcome });
         if !writes {
             let invoked = self.now();
-            let answer = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;
-            let value = register_value(&answer)?;
+            let response = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;
+            let value = register_value(&response)?;
             return operation(Kind::Read(value), invoked, End::Completed(self.now()));
         }
         let value = self.values.fetch_add(1, Ordering::SeqCst);
         let body = format!(r#"{{"env":{{"VALUE":"{value}"}}}}"#);
         let path = format!("{APP}?force=true");
         let invoked = self.now();
-        let end = match request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT) {
-            Ok(answer) if answer.status == 200 => End::Completed(self.now()),
-            Ok(answer) if (400..500).contains(&answer.status) => End::Refused,
+        let outcome = match request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT) {
+            Ok(response) if response.status == 200 => End::Completed(self.now()),
+            Ok(response) if (400..500).contains(&response.status) => End::Refused,
             Err(RequestError::Refused) => End::Refused,
             // After a 503, the node may have forwarded the write and lost the response.
             Ok(_) | Err(RequestError::NoResponse) => End::Unknown,
         };
-        operation(Kind::Write(value), invoked, end)
+        operation(Kind::Write(value), invoked, outcome)
     }
 }

@@ -24,8 +24,8 @@ pub struct Switch {
 /// Run a command to its end; panics with its errors if it fails.
 fn must(mut command: Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}: {said}", output.status);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {}: {stderr}", output.status);
 }
 
 /// A command in the network of `pid`.
@@ -77,7 +77,7 @@ impl Switch {
         // The cable of a host that was switched off stays until the kernel has removed its network.
         let old = format!("link del p{host}");
         inside(self.anchor.id(), "ip", &old).stderr(Stdio::null()).status().expect("ip runs");
-        let own = self.anchor.id();
+        let switch_pid = self.anchor.id();
         if nat {
             self.cable(&format!("n{host}"), pid, NAT_CARD);
             must(inside(pid, "ip", &format!("addr add {NAT_ADDRESS} dev {NAT_CARD}")));
@@ -86,18 +86,18 @@ impl Switch {
         }
         let port = format!("p{host}");
         self.cable(&port, pid, CARD);
-        must(inside(own, "ip", &format!("link set {port} master br0")));
+        must(inside(switch_pid, "ip", &format!("link set {port} master br0")));
         must(inside(pid, "ip", &format!("link set {CARD} address {}", Self::mac(host))));
         must(inside(pid, "ip", &format!("link set {CARD} up")));
     }
 
     /// A cable from this switch, not connected to the bridge yet.
-    fn cable(&self, port: &str, pid: u32, card: &str) {
-        let own = self.anchor.id();
-        let ends = format!("link add {port} netns {own} type veth peer name {card} netns {pid}");
+    fn cable(&self, port: &str, pid: u32, interface: &str) {
+        let switch_pid = self.anchor.id();
+        let veth_args = format!("link add {port} netns {switch_pid} type veth peer name {interface} netns {pid}");
         must({
             let mut command = Command::new("ip");
-            command.args(ends.split(' '));
+            command.args(veth_args.split(' '));
             command
         });
         self.run("ip", &format!("link set {port} up"));

@@ -168,12 +168,12 @@ impl PortPublisher {
 
     /// Changes the desired ports; [`PortPublisher::apply`] publishes them.
     pub fn change(&self, change: impl FnOnce(&mut PortMaps)) {
-        let mut wanted = self.desired.lock().expect("no holder of this lock panics");
-        change(&mut wanted.maps);
-        wanted.generation += 1;
-        self.watched.send_if_modified(|known| {
-            let changed = *known != wanted.maps;
-            known.clone_from(&wanted.maps);
+        let mut desired = self.desired.lock().expect("no holder of this lock panics");
+        change(&mut desired.maps);
+        desired.generation += 1;
+        self.watched.send_if_modified(|current| {
+            let changed = *current != desired.maps;
+            current.clone_from(&desired.maps);
             changed
         });
     }
@@ -192,8 +192,8 @@ impl PortPublisher {
     }
 
     fn desired(&self) -> (u64, PortMaps) {
-        let wanted = self.desired.lock().expect("no holder of this lock panics");
-        (wanted.generation, wanted.maps.clone())
+        let desired = self.desired.lock().expect("no holder of this lock panics");
+        (desired.generation, desired.maps.clone())
     }
 
     /// Publishes all pending changes. Concurrent callers share one update, so that a hundred

@@ -148,8 +148,8 @@ table ip {table} {{
 }
 
 fn table_name(bridge: &str) -> String {
-    let word = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    format!("bramble_{}", bridge.chars().map(word).collect::<String>())
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    format!("bramble_{}", bridge.chars().map(sanitize).collect::<String>())
 }
 
 fn map_text(name: &str, transport: Transport, maps: &PortMaps) -> String {

@@ -63,7 +63,7 @@ impl ProxyPublisher {
     /// A port cannot be bound.
     pub async fn replace(&self, maps: PortMaps) -> Result<(), PublishError> {
         let mut served = self.served.lock().await;
-        let mut ended = Vec::new();
+        let mut stopped = Vec::new();
         served.retain(|key, port| {
             let keep = maps.get(key) == Some(&port.to);
             if !keep {
@@ -71,18 +71,18 @@ impl ProxyPublisher {
                 // implements `Drop`.
                 let task = std::mem::replace(&mut port.task, tokio::spawn(async {}));
                 task.abort();
-                ended.push(task);
+                stopped.push(task);
             }
             keep
         });
         // A port is released only once its task has finished.
-        for task in ended {
+        for task in stopped {
             // Ignore the cancellation error from the aborted task.
             let _ = task.await;
         }
         for (&(transport, port), &to) in &maps {
-            let known = served.contains_key(&(transport, port));
-            if known || (self.only_ipv6 && transport == Transport::Udp) {
+            let is_served = served.contains_key(&(transport, port));
+            if is_served || (self.only_ipv6 && transport == Transport::Udp) {
                 continue;
             }
             let task = serve(transport, port, to, self.only_ipv6).await.map_err(|source| {
@@ -140,13 +140,13 @@ fn in_use(error: &io::Error) -> bool {
 }
 
 async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     let backend =
         Arc::new(Backend { address: to, published: Instant::now(), listened: false.into() });
     loop {
         // While this waits, further clients stay in the kernel's backlog.
-        let permit = room.clone().acquire_owned().await.expect("this semaphore is never closed");
+        let permit = permits.clone().acquire_owned().await.expect("this semaphore is never closed");
         let client = match listener.accept().await {
             Ok((client, _)) => client,
             Err(error) => {

@@ -70,8 +70,8 @@ impl NetnsProcess {
             .stdout(Stdio::piped())
             .spawn()
             .expect("unshare starts");
-        let mut said = [0; 6];
-        child.stdout.take().expect("a pipe").read_exact(&mut said).expect("enters a namespace");
+        let mut output = [0; 6];
+        child.stdout.take().expect("a pipe").read_exact(&mut output).expect("enters a namespace");
         NetnsProcess { child, servers: Vec::new() }
     }
 
@@ -83,15 +83,15 @@ impl NetnsProcess {
 
     /// Starts an external host on the LAN, not behind the bridge.
     pub async fn outside() -> NetnsProcess {
-        let machine = NetnsProcess::start();
+        let remote_host = NetnsProcess::start();
         let links = Netlink::open().expect("netlink");
         let lan = links.index_of(LAN).await.expect("lists").expect("the lan");
-        let namespace = Namespace::of_process(machine.pid()).expect("its namespace");
+        let namespace = Namespace::of_process(remote_host.pid()).expect("its namespace");
         let ns = namespace.as_fd();
         let veth = links.create_veth("bvoutside", lan, ns, OUTSIDE_IP).await.expect("a veth");
         links.finish_veth(veth, OUTSIDE_IP).await.expect("goes up");
         namespace.configure(OUTSIDE_IP, 24, HOST_IP).await.expect("configures");
-        machine
+        remote_host
     }
 
     pub fn pid(&self) -> i32 {
@@ -101,12 +101,12 @@ impl NetnsProcess {
     /// Runs `work` in the process's namespace without blocking the host's runtime.
     pub async fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let pid = self.pid();
-        let (sender, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         std::thread::spawn(move || {
             enter(pid);
             let _ = sender.send(work());
         });
-        answer.await.expect("the thread inside answers")
+        receiver.await.expect("the thread inside answers")
     }
 
     /// Serves HTTP on `port` and datagrams on `udp`. Each response contains `name` and the client's
@@ -202,12 +202,12 @@ pub fn udp(ip: Ipv4Addr, port: u16) -> io::Result<String> {
 
 /// Runs a blocking call on the host without blocking its runtime, which the proxy needs.
 pub async fn on_host<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (sender, answer) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     // A thread inherits the namespace of the thread that starts it.
     std::thread::spawn(move || {
         let _ = sender.send(work());
     });
-    answer.await.expect("the thread answers")
+    receiver.await.expect("the thread answers")
 }
 
 /// Names of the host's interfaces.

@@ -163,11 +163,11 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
         assert_eq!(name_of(host_http(ip, 18_081).await), "two", "{ip}");
         assert_eq!(name_of(on_host(move || udp(ip, 15_353)).await), "one", "{ip}");
     }
-    let seen = outside.inside(|| http(HOST_IP, 18_080)).await.expect("from outside");
+    let response = outside.inside(|| http(HOST_IP, 18_080)).await.expect("from outside");
     assert_eq!(name_of(outside.inside(|| udp(HOST_IP, 15_353)).await), "one");
     if publication == PublishMode::Auto {
         // The program in the container sees the client's own address.
-        assert_eq!(seen, format!("one {OUTSIDE_IP}"));
+        assert_eq!(response, format!("one {OUTSIDE_IP}"));
     }
     // Twice: an ICMP redirect sent with the first response must not break the second request.
     for (from, container) in [("neighbour", two), ("itself", one), ("neighbour", two)] {
@@ -186,28 +186,28 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
 /// A failed attach reports the reason and leaves nothing behind.
 async fn conflicts(network: &Network) {
     let before = bare_veths();
-    let (third, taken) =
+    let (third, listener) =
         (NetnsProcess::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
-    let refused =
+    let result =
         network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
     assert!(
-        matches!(refused, Err(NetworkError::PortInUse { transport: Transport::Tcp, port: 18_090 })),
-        "{refused:?}"
+        matches!(result, Err(NetworkError::PortInUse { transport: Transport::Tcp, port: 18_090 })),
+        "{result:?}"
     );
-    let refused =
+    let result =
         network.attach(&task("three"), third.pid(), &[port(18_080, 80, true)], None).await;
-    match refused {
+    match result {
         Err(NetworkError::PortPublished { port: 18_080, by, .. }) => assert_eq!(by, task("one")),
         other => panic!("{other:?}"),
     }
     let on_host = NetnsProcess::start_on_host();
-    let refused = network.attach(&task("three"), on_host.pid(), &[], None).await;
+    let result = network.attach(&task("three"), on_host.pid(), &[], None).await;
     assert!(
-        matches!(refused, Err(NetworkError::Namespace(NamespaceError::HostNamespace { .. }))),
-        "{refused:?}"
+        matches!(result, Err(NetworkError::Namespace(NamespaceError::HostNamespace { .. }))),
+        "{result:?}"
     );
     assert_eq!(bare_veths(), before);
-    drop(taken);
+    drop(listener);
 }
 
 /// A new agent process adopts running tasks and cleans up after exited ones. The bridge can be
@@ -245,9 +245,9 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
         let directory = directory();
         std::fs::write(directory.path().join("subnet"), "192.0.2.0/24\n").expect("writes");
         let network = network(&directory, PublishMode::Proxy);
-        let machine = NetnsProcess::start();
+        let container = NetnsProcess::start();
         let attached =
-            network.attach(&task("one"), machine.pid(), &[], None).await.expect("attaches");
+            network.attach(&task("one"), container.pid(), &[], None).await.expect("attaches");
         let subnet: Subnet = "172.31.240.0/20".parse().expect("a subnet");
         assert!(subnet.contains(attached.ip), "{}", attached.ip);
         let remembered = std::fs::read_to_string(directory.path().join("subnet"));
@@ -264,10 +264,10 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
         };
         let second = Network::open_with(config, PublishMode::Proxy).expect("a good name");
         let other = NetnsProcess::start();
-        let refused = second.attach(&task("two"), other.pid(), &[], None).await;
+        let result = second.attach(&task("two"), other.pid(), &[], None).await;
         assert!(
-            matches!(refused, Err(NetworkError::Bridge(BridgeError::SubnetOverlap { .. }))),
-            "{refused:?}"
+            matches!(result, Err(NetworkError::Bridge(BridgeError::SubnetOverlap { .. }))),
+            "{result:?}"
         );
     });
 }
@@ -284,10 +284,10 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
         let share = Some(SubnetShare { number: 1, given: 3 });
-        let beside = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
+        let neighbor = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
         assert!(
-            old.contains(before.ip) && old.contains(beside.ip),
+            old.contains(before.ip) && old.contains(neighbor.ip),
             "a bridge in use keeps its subnet"
         );
         network.detach(&task("one")).await.expect("detaches");
@@ -302,11 +302,11 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         // Without a default route the kernel would reject the connection even without our rule.
         let links = Netlink::open().expect("netlink");
         links.set_default_route(OUTSIDE_IP).await.expect("a way out");
-        let elsewhere = Ipv4Addr::new(10, 228, 8, 2);
-        for refused in
-            [two.inside(move || http(elsewhere, 80)).await, host_http(elsewhere, 80).await]
+        let remote_ip = Ipv4Addr::new(10, 228, 8, 2);
+        for result in
+            [two.inside(move || http(remote_ip, 80)).await, host_http(remote_ip, 80).await]
         {
-            let error = refused.expect_err("another machine's container");
+            let error = result.expect_err("another machine's container");
             assert_eq!(error.kind(), std::io::ErrorKind::HostUnreachable, "{error}");
         }
     });
@@ -318,12 +318,12 @@ fn many_tasks_attach_and_detach_concurrently() {
     on_a_host(|| async {
         let directory = directory();
         let network = network(&directory, PublishMode::Proxy);
-        let machines: Vec<NetnsProcess> = (0..TASKS).map(|_| NetnsProcess::start()).collect();
+        let containers: Vec<NetnsProcess> = (0..TASKS).map(|_| NetnsProcess::start()).collect();
         let ids: Vec<TaskId> = (0..TASKS).map(|n| task(&format!("t{n}"))).collect();
         let ports: Vec<[_; 1]> = (0..TASKS).map(|n| [port(31_000 + n, 80, true)]).collect();
-        let attach = |n: usize| network.attach(&ids[n], machines[n].pid(), &ports[n], None);
+        let attach = |n: usize| network.attach(&ids[n], containers[n].pid(), &ports[n], None);
         let mut addresses = Vec::new();
-        for attached in join_all((0..machines.len()).map(attach)).await {
+        for attached in join_all((0..containers.len()).map(attach)).await {
             addresses.push(attached.expect("attaches").ip);
         }
         addresses.sort();
@@ -350,11 +350,11 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
     }
     on_a_host(|| async {
         let network = network(&directory(), PublishMode::Auto);
-        let (mut one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
-        one.serve("one", 80, 53).await;
+        let (mut container, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
+        container.serve("one", 80, 53).await;
         outside.serve("outside", 80, 53).await;
         let ports = [port(18_080, 80, true)];
-        network.attach(&task("one"), one.pid(), &ports, None).await.expect("attaches");
+        network.attach(&task("one"), container.pid(), &ports, None).await.expect("attaches");
         assert_eq!(network.alerts().await, []);
         shell(
             "nft 'table inet strict { chain out { type filter hook forward priority 0; policy drop; }; }'",
@@ -367,7 +367,7 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
         shell(&alerts[0].command);
         network.repair().await.expect("reads the rules");
         assert_eq!(network.alerts().await, []);
-        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        let reply = container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
         assert_eq!(reply, format!("outside {HOST_IP}"));
     });
 }
@@ -383,10 +383,10 @@ fn containers_reach_other_hosts_beside_docker() {
              iptables -A DOCKER-USER -j RETURN",
         );
         let network = network(&directory(), PublishMode::Auto);
-        let (one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
+        let (container, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         outside.serve("outside", 80, 53).await;
-        network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
-        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        network.attach(&task("one"), container.pid(), &[], None).await.expect("attaches");
+        let reply = container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
         assert_eq!(reply, format!("outside {HOST_IP}"));
         assert_eq!(network.alerts().await, []);
         network.detach(&task("one")).await.expect("detaches");
@@ -405,12 +405,12 @@ fn the_proxy_holds_a_connection_until_a_new_container_listens() {
         let mut client =
             tokio::net::TcpStream::connect((LOCALHOST, 18_080)).await.expect("connects");
         // The kernel counts the proxy's refused attempt as `AttemptFails`.
-        let refused = || {
+        let is_refused = || {
             let snmp = std::fs::read_to_string("/proc/thread-self/net/snmp").expect("reads");
             let values = snmp.lines().rfind(|line| line.starts_with("Tcp:")).expect("TCP counters");
             values.split(' ').nth(7) != Some("0")
         };
-        while !refused() {
+        while !is_refused() {
             tokio::task::yield_now().await;
         }
         let container = tokio::net::TcpListener::bind((LOCALHOST, 80)).await.expect("listens");

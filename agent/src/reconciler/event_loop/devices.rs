@@ -13,22 +13,22 @@ use std::collections::BTreeSet;
 pub const UNPLUGGED: &str = "no longer connected to this node";
 
 impl<P: Driver> Reconciler<P> {
-    /// Stops tasks that hold a device not listed in `here`. They are reported as killed instead of
+    /// Stops tasks that hold a device not listed in `present`. They are reported as killed instead of
     /// failed, so no launch backoff applies.
-    pub(super) fn stop_tasks_with_missing_devices(&mut self, here: &BTreeSet<String>) {
-        let living = self.task_states.snapshot().into_iter();
-        let living = living
-            .filter(|(_, seen)| matches!(seen, ObservedState::Starting | ObservedState::Running));
-        let orders: Vec<(TaskId, StopRequest)> = living
+    pub(super) fn stop_tasks_with_missing_devices(&mut self, present: &BTreeSet<String>) {
+        let active = self.task_states.snapshot().into_iter();
+        let active = active
+            .filter(|(_, observed)| matches!(observed, ObservedState::Starting | ObservedState::Running));
+        let requests: Vec<(TaskId, StopRequest)> = active
             .filter_map(|(id, _)| {
                 let spec = &self.task_table.assignments.get(&id)?.spec;
-                let gone = spec.devices.iter().find(|d| !here.contains(&d.held.key))?;
-                let reason = Some(StopReason::Other(format!("device {}: {UNPLUGGED}", gone.id)));
+                let missing = spec.devices.iter().find(|d| !present.contains(&d.held.key))?;
+                let reason = Some(StopReason::Other(format!("device {}: {UNPLUGGED}", missing.id)));
                 Some((id, StopRequest { grace_ms: spec.kill_grace_ms, reason }))
             })
             .collect();
-        for (id, order) in orders {
-            self.stop(&id, order);
+        for (id, request) in requests {
+            self.stop(&id, request);
         }
     }
 }

@@ -50,9 +50,9 @@ impl Connectivity {
 
 impl<P: Driver> Reconciler<P> {
     /// Records that a session with a leader started or ended.
-    pub(super) fn set_connected(&mut self, led: bool) {
+    pub(super) fn set_connected(&mut self, connected: bool) {
         let without_ms = &mut self.connectivity.disconnected_at_ms;
-        match led {
+        match connected {
             true => *without_ms = None,
             false => drop(without_ms.get_or_insert_with(crate::clock::uptime_ms)),
         }
@@ -60,30 +60,30 @@ impl<P: Driver> Reconciler<P> {
 
     /// Extends the lease to `until_ms`. Never shortens it.
     pub(super) fn renew(&self, until_ms: u64) {
-        self.connectivity.lease.send_if_modified(|held| {
-            let later = *held < until_ms;
-            *held = until_ms.max(*held);
+        self.connectivity.lease.send_if_modified(|current| {
+            let later = *current < until_ms;
+            *current = until_ms.max(*current);
             later
         });
     }
 
     /// Updates the local restart backoff of a task that has just exited.
     pub(super) fn update_backoff(&mut self, id: &TaskId) {
-        let (Some(task), Some(facts)) =
+        let (Some(task), Some(record)) =
             (self.task_table.assignments.get(id), self.task_table.records.get(id))
         else {
             return;
         };
         let delay = self.connectivity.delays.entry(id.clone()).or_default();
         let (strategy, now) = (&task.spec.alone.backoff, crate::clock::uptime_ms());
-        *delay = disconnected::delay_after(*delay, facts.state, strategy, now);
+        *delay = disconnected::delay_after(*delay, record.state, strategy, now);
     }
 
     /// Returns the time until [`Reconciler::reconcile_disconnected`] must be called again.
     pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
         let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)?;
         let tasks = self.task_states.snapshot();
-        let due = tasks.iter().filter_map(|(id, seen)| self.due(id, *seen, without_ms)).min()?;
+        let due = tasks.iter().filter_map(|(id, observed)| self.due(id, *observed, without_ms)).min()?;
         let left = due.saturating_sub(crate::clock::uptime_ms());
         Some(Duration::from_millis(left).min(POLL_INTERVAL))
     }
@@ -95,11 +95,11 @@ impl<P: Driver> Reconciler<P> {
             return;
         };
         let now = crate::clock::uptime_ms();
-        for (id, seen) in self.task_states.snapshot() {
-            if self.due(&id, seen, without_ms).is_none_or(|at| at > now) {
+        for (id, observed) in self.task_states.snapshot() {
+            if self.due(&id, observed, without_ms).is_none_or(|at| at > now) {
                 continue;
             }
-            match seen {
+            match observed {
                 ObservedState::Exited => self.restart(&id),
                 _ => {
                     let grace_ms =
@@ -114,10 +114,10 @@ impl<P: Driver> Reconciler<P> {
     }
 
     /// Returns the time at which a task is due to be restarted or stopped.
-    fn due(&self, id: &TaskId, seen: ObservedState, without_ms: u64) -> Option<u64> {
+    fn due(&self, id: &TaskId, observed: ObservedState, without_ms: u64) -> Option<u64> {
         let task = self.task_table.assignments.get(id)?;
         let policy = &task.spec.alone;
-        match seen {
+        match observed {
             ObservedState::Starting | ObservedState::Running => {
                 disconnected::stop_at(policy, without_ms)
             }
@@ -134,15 +134,15 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn ended(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
-        let facts = self.task_table.records.get(id);
-        let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
+        let record = self.task_table.records.get(id);
+        let reason = record.and_then(|record| record.stop_reason.as_ref());
         ExitedTask {
             should_run: task.run,
             acknowledged: !self.task_table.has_unacknowledged_exit(id),
             stopped_by_shutdown: reason == Some(&StopReason::NodeShutdown),
             stopped_by_partition: reason == Some(&StopReason::Disconnected),
-            state: facts.map_or(TaskState::Failed, |facts| facts.state),
-            restarts: facts.map_or(0, |facts| facts.restarts),
+            state: record.map_or(TaskState::Failed, |record| record.state),
+            restarts: record.map_or(0, |record| record.restarts),
             not_before_ms: self.connectivity.delays.get(id).map_or(0, |delay| delay.until.0),
         }
     }

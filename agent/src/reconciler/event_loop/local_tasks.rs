@@ -11,19 +11,19 @@ impl<P: Driver> Reconciler<P> {
     /// Returns all assigned tasks, sorted by ID.
     pub(super) fn local_tasks(&self) -> Vec<LocalTask> {
         let now_ms = clock::uptime_ms();
-        let told = self.task_table.assignments.iter().map(|(id, assignment)| {
-            let facts = self.task_table.records.get(id);
-            let since = facts.filter(|f| f.boot_id == self.task_table.boot_id());
+        let tasks = self.task_table.assignments.iter().map(|(id, assignment)| {
+            let record = self.task_table.records.get(id);
+            let since = record.filter(|f| f.boot_id == self.task_table.boot_id());
             let since_ms = since.and_then(|f| f.running_since_ms);
             LocalTask {
                 assignment: assignment.clone(),
-                state: facts.map_or(TaskState::Staging, |f| f.state),
-                healthy: facts.and_then(|f| f.healthy),
-                ip: facts.and_then(|f| f.ip.clone()),
+                state: record.map_or(TaskState::Staging, |f| f.state),
+                healthy: record.and_then(|f| f.healthy),
+                ip: record.and_then(|f| f.ip.clone()),
                 running_for: since_ms.map(|ms| Duration::from_millis(now_ms.saturating_sub(ms))),
-                containers: facts.map(|f| f.containers.clone()).unwrap_or_default(),
+                containers: record.map(|f| f.containers.clone()).unwrap_or_default(),
             }
         });
-        told.collect()
+        tasks.collect()
     }
 }

@@ -53,17 +53,17 @@ impl<P: Driver> Reconciler<P> {
             return;
         }
         self.released_volumes.busy = true;
-        let (performer, events) = (Arc::clone(&self.driver), self.sender.clone());
+        let (driver, events) = (Arc::clone(&self.driver), self.sender.clone());
         self.runners.spawn(async move {
-            let gone = performer.remove_volumes(ready).await;
+            let removed_ids = driver.remove_volumes(ready).await;
             // Fails only when the agent is exiting; the next session resends the list.
-            let _ = events.send(Event::VolumesRemoved(gone)).await;
+            let _ = events.send(Event::VolumesRemoved(removed_ids)).await;
         });
     }
 
-    pub(super) fn volumes_removed(&mut self, gone: BTreeSet<VolumeId>) {
+    pub(super) fn volumes_removed(&mut self, volume_ids: BTreeSet<VolumeId>) {
         self.released_volumes.busy = false;
-        self.released_volumes.removed.send_modify(|removed| removed.extend(gone));
+        self.released_volumes.removed.send_modify(|removed| removed.extend(volume_ids));
         if std::mem::take(&mut self.released_volumes.rerun) {
             self.remove_volumes();
         }
@@ -91,16 +91,16 @@ mod tests {
         assignment
     }
 
-    async fn removed(agent: &Agent, wanted: &[&str]) {
+    async fn removed(agent: &Agent, expected: &[&str]) {
         let mut removed = agent.handle.removed.clone();
-        within(removed.wait_for(|removed| *removed == ids(wanted))).await.unwrap();
+        within(removed.wait_for(|removed| *removed == ids(expected))).await.unwrap();
     }
 
     #[tokio::test]
     async fn only_what_is_named_and_unused_is_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let machine = Arc::default();
-        let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+        let host = Arc::default();
+        let mut agent = Agent::start(directory.path(), &host, "boot").await;
         agent.assign(vec![with_volume("a", true, "kept"), with_volume("b", true, "used")]).await;
         agent.handle.release_volumes(ids(&["old", "used", "stuck"])).await;
         removed(&agent, &["old"]).await;
@@ -112,7 +112,7 @@ mod tests {
         agent.handle.release_volumes(ids(&["used", "stuck"])).await;
         removed(&agent, &["used"]).await;
         agent.settle().await;
-        let log = machine.log();
+        let log = host.log();
         let count = |line: &str| log.iter().filter(|l| *l == line).count();
         assert!(count("remove stuck") >= 2, "{log:?}");
         assert_eq!((count("remove old"), count("remove used")), (1, 1), "{log:?}");
@@ -120,7 +120,7 @@ mod tests {
         // An empty list removes nothing.
         agent.handle.release_volumes(BTreeSet::new()).await;
         removed(&agent, &[]).await;
-        assert_eq!(machine.log().iter().filter(|l| l.starts_with("remove kept")).count(), 0);
+        assert_eq!(host.log().iter().filter(|l| l.starts_with("remove kept")).count(), 0);
         agent.leave().await;
     }
 }

@@ -13,9 +13,9 @@ impl<P: Driver> Reconciler<P> {
     /// leader of another version says otherwise, because its executor enforces the deadline.
     pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
         for task in assignments {
-            let held = self.task_table.assignments.get(&task.task_id).map(|held| &held.spec.alone);
-            task.spec.alone.fenced |= held.is_some_and(|held| held.fenced);
-            if task.spec.alone.irreplaceable && held.is_none_or(|held| !held.leased) {
+            let current = self.task_table.assignments.get(&task.task_id).map(|current| &current.spec.alone);
+            task.spec.alone.fenced |= current.is_some_and(|current| current.fenced);
+            if task.spec.alone.irreplaceable && current.is_none_or(|current| !current.leased) {
                 task.spec.waive_lease();
             }
         }
@@ -46,15 +46,15 @@ impl<P: Driver> Reconciler<P> {
 
     /// Returns the assignments whose volumes are taken over by tasks in `put`.
     pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
-        let superseded = |held: &&Arc<Assignment>| {
+        let superseded = |current: &&Arc<Assignment>| {
             put.iter()
-                .any(|new| new.task_id != held.task_id && new.spec.shares_volume_with(&held.spec))
+                .any(|new| new.task_id != current.task_id && new.spec.shares_volume_with(&current.spec))
         };
         self.task_table
             .assignments
             .values()
             .filter(superseded)
-            .map(|held| held.task_id.clone())
+            .map(|current| current.task_id.clone())
             .collect()
     }
 }

@@ -25,10 +25,10 @@ impl<P: Driver> Reconciler<P> {
             .collect();
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
-            let facts = self.task_table.records.get(&id);
+            let record = self.task_table.records.get(&id);
             let was_found = found.remove(&id);
             let traces = was_found.is_some();
-            match recovery(assignment.as_deref(), facts, was_found, self.task_table.boot_id()) {
+            match recovery(assignment.as_deref(), record, was_found, self.task_table.boot_id()) {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),
                 Recovery::AdoptRunning(container) => self.adopt_running(&id, container),
                 Recovery::Report(terminal) => self.report_unwatched(&id, terminal).await,
@@ -48,16 +48,16 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn adopt_running(&mut self, id: &TaskId, container: P::Container) {
-        let facts = self.task_table.records.get(id);
+        let record = self.task_table.records.get(id);
         let resumed = InitialCheckState {
-            healthy: facts.and_then(|facts| facts.healthy),
-            probes: facts.and_then(|facts| facts.probes.clone()),
-            running_since_ms: facts
-                .and_then(|facts| facts.running_since_ms)
+            healthy: record.and_then(|record| record.healthy),
+            probes: record.and_then(|record| record.probes.clone()),
+            running_since_ms: record
+                .and_then(|record| record.running_since_ms)
                 .unwrap_or_else(crate::clock::uptime_ms),
         };
-        let sized = facts.and_then(|facts| facts.size.as_ref()).map(|size| size.version);
-        if facts.is_none_or(|facts| facts.state != TaskState::Running) {
+        let sized = record.and_then(|record| record.size.as_ref()).map(|size| size.version);
+        if record.is_none_or(|record| record.state != TaskState::Running) {
             self.report(id, TaskState::Running, running_update(container.ip(), None), || {});
         }
         tracing::info!(task_id = %id, "adopted a running task");
@@ -66,14 +66,14 @@ impl<P: Driver> Reconciler<P> {
 
     fn adopt(&mut self, id: &TaskId, origin: Origin<P::Container>) {
         let Some(assignment) = self.task_table.assignments.get(id).cloned() else { return };
-        let seen = if matches!(origin, Origin::Created(_)) {
+        let observed = if matches!(origin, Origin::Created(_)) {
             ObservedState::Starting
         } else {
             ObservedState::Running
         };
         let grace_ms = assignment.spec.kill_grace_ms;
-        self.spawn_runner(assignment, origin, seen);
-        let stopping = self.task_table.records.get(id).and_then(|facts| facts.stop_reason.clone());
+        self.spawn_runner(assignment, origin, observed);
+        let stopping = self.task_table.records.get(id).and_then(|record| record.stop_reason.clone());
         if let Some(reason) = stopping {
             self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }
@@ -82,9 +82,9 @@ impl<P: Driver> Reconciler<P> {
     /// Reports a task that exited while no agent was running, then cleans it up.
     async fn report_unwatched(&mut self, id: &TaskId, terminal: TerminalStatus) {
         self.driver.release(id).await;
-        let (durable, told) = oneshot::channel();
+        let (durable, persisted) = oneshot::channel();
         self.report_terminal(id, terminal, durable);
-        if told.await.is_ok() {
+        if persisted.await.is_ok() {
             self.clean(id).await;
         }
     }
@@ -103,7 +103,7 @@ impl<P: Driver> Reconciler<P> {
     /// Stops a container that belongs to no assignment.
     fn discard(&mut self, id: &TaskId, container: P::Container) {
         tracing::warn!(task_id = %id, "stopping unassigned container");
-        let (performer, id) = (Arc::clone(&self.driver), id.clone());
+        let (driver, id) = (Arc::clone(&self.driver), id.clone());
         let traces = self.task_table.artifact_ids(&id);
         self.forget(&id);
         self.discarding.insert(id.clone());
@@ -111,9 +111,9 @@ impl<P: Driver> Reconciler<P> {
         self.runners.spawn(async move {
             container.stop(0).await;
             container.wait().await;
-            performer.release(&id).await;
+            driver.release(&id).await;
             for trace in &traces {
-                performer.clean(trace).await;
+                driver.clean(trace).await;
             }
             // Fails only when the agent is exiting.
             let _ = events.send(Event::Task(id, TaskEvent::Cleaned)).await;

@@ -20,11 +20,11 @@ pub fn assemble<C: Container>(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     mut found: BTreeMap<TaskId, RecoveredTask<C>>,
 ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<C>>> {
-    let mut whole = BTreeMap::new();
+    let mut assembled = BTreeMap::new();
     for (id, pod) in assignments.iter().filter(|(_, task)| !task.spec.pod.is_empty()) {
         let parts = pod.spec.pod.iter().map(|task| found.remove(&task.task_id)).collect();
         if let Some(found) = joined(pod, parts) {
-            whole.insert(id.clone(), found);
+            assembled.insert(id.clone(), found);
         }
     }
     let ones = found.into_iter().map(|(id, found)| {
@@ -35,13 +35,13 @@ pub fn assemble<C: Container>(
             RecoveredTask::Running(container) => {
                 RecoveredTask::Running(TaskContainers::One(container))
             }
-            RecoveredTask::Exited(ending) => RecoveredTask::Exited(ending),
+            RecoveredTask::Exited(exit) => RecoveredTask::Exited(exit),
             RecoveredTask::Dead => RecoveredTask::Dead,
         };
         (id, found)
     });
-    whole.extend(ones);
-    whole
+    assembled.extend(ones);
+    assembled
 }
 
 /// Derives a pod's state from its containers. If some have no files or no executor, the agent
@@ -66,15 +66,15 @@ fn joined<C: Container>(
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 PodPart::Live(container)
             }
-            Some(RecoveredTask::Exited(ending)) => PodPart::Ended(ending),
+            Some(RecoveredTask::Exited(exit)) => PodPart::Ended(exit),
             Some(RecoveredTask::Dead) | None => PodPart::Ended(ContainerExit::ExecutorDied),
         })
         .collect();
-    if let Some(ends) = all_ended(&parts) {
-        return Some(RecoveredTask::Exited(ContainerExit::Pod(ends)));
+    if let Some(exits) = all_ended(&parts) {
+        return Some(RecoveredTask::Exited(ContainerExit::Pod(exits)));
     }
-    let whole = TaskContainers::Pod(Pod::new(pod, parts));
-    Some(if created { RecoveredTask::Created(whole) } else { RecoveredTask::Running(whole) })
+    let containers = TaskContainers::Pod(Pod::new(pod, parts));
+    Some(if created { RecoveredTask::Created(containers) } else { RecoveredTask::Running(containers) })
 }
 
 fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
@@ -89,11 +89,11 @@ fn all_ended<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
     let endings: Option<Vec<Option<ContainerExit>>> = parts
         .iter()
         .map(|part| match part {
-            PodPart::Ended(ending) => Some(Some(ending.clone())),
+            PodPart::Ended(exit) => Some(Some(exit.clone())),
             PodPart::Live(_) => None,
         })
         .collect();
     let endings = endings?;
-    let culprit = endings.iter().flatten().position(|ending| !is_success(ending));
-    Some(PodExits { exits: endings, first_failure: culprit })
+    let first_failure = endings.iter().flatten().position(|exit| !is_success(exit));
+    Some(PodExits { exits: endings, first_failure })
 }

@@ -2,12 +2,12 @@
 
 use bramble_core::model::{ContainerStatus, PodTask, TaskState};
 
-/// Merges the updates in `told` into the known states of a pod's containers. Non-terminal
+/// Merges the updates in `reported` into the known states of a pod's containers. Non-terminal
 /// containers without an update take the pod's state. Returns an empty list for an app.
 pub(in crate::reconciler) fn merge_container_statuses(
-    known: &[ContainerStatus],
+    previous: &[ContainerStatus],
     pod: &[PodTask],
-    told: &[ContainerStatus],
+    reported: &[ContainerStatus],
     state: TaskState,
     message: &str,
 ) -> Vec<ContainerStatus> {
@@ -18,14 +18,14 @@ pub(in crate::reconciler) fn merge_container_statuses(
         healthy: None,
         exit_code: None,
     };
-    let mut containers: Vec<ContainerStatus> = match known {
+    let mut containers: Vec<ContainerStatus> = match previous {
         [] => pod.iter().map(fresh).collect(),
-        known => known.to_vec(),
+        previous => previous.to_vec(),
     };
     for container in &mut containers {
-        if let Some(told) = told.iter().find(|told| told.name == container.name) {
+        if let Some(reported) = reported.iter().find(|reported| reported.name == container.name) {
             *container =
-                ContainerStatus { healthy: told.healthy.or(container.healthy), ..told.clone() };
+                ContainerStatus { healthy: reported.healthy.or(container.healthy), ..reported.clone() };
         } else if !container.state.is_terminal() {
             container.state = state;
             if state.is_terminal() {

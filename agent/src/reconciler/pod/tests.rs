@@ -23,8 +23,8 @@ fn container_states(status: &TaskStatus) -> Vec<(&str, TaskState, &str)> {
 }
 
 /// Starts an agent that runs pod `p` with containers `a` and `b`.
-async fn running(directory: &tempfile::TempDir, machine: &Arc<FakeHost>) -> Agent {
-    let mut agent = Agent::start(directory.path(), machine, "boot").await;
+async fn running(directory: &tempfile::TempDir, host: &Arc<FakeHost>) -> Agent {
+    let mut agent = Agent::start(directory.path(), host, "boot").await;
     agent.assign(vec![pod("p", &["a", "b"])]).await;
     let running = agent.until_state("p", Running).await;
     assert_eq!(container_states(&running), [("a", Running, ""), ("b", Running, "")]);
@@ -32,8 +32,8 @@ async fn running(directory: &tempfile::TempDir, machine: &Arc<FakeHost>) -> Agen
     agent
 }
 
-fn exit(machine: &FakeHost, id: &str, code: i32) {
-    machine.exit(id, ContainerExit::Exited(exited(code, false)));
+fn exit(host: &FakeHost, id: &str, code: i32) {
+    host.exit(id, ContainerExit::Exited(exited(code, false)));
 }
 
 fn seen(agent: &Agent, id: &str) -> Option<ObservedState> {
@@ -49,9 +49,9 @@ async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskSta
 #[tokio::test]
 async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let agent = running(&directory, &machine).await;
-    exit(&machine, "p-a", 0);
+    let host: Arc<FakeHost> = Arc::default();
+    let agent = running(&directory, &host).await;
+    exit(&host, "p-a", 0);
     let half = until_container(&agent, "a", Finished).await;
     let exited = "Command exited with status 0";
     assert_eq!((half.state, half.containers[0].exit_code), (Running, Some(0)));
@@ -62,13 +62,13 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
         [Some(ObservedState::Running), Some(ObservedState::Exited), Some(ObservedState::Running)]
     );
 
-    exit(&machine, "p-b", 0);
+    exit(&host, "p-b", 0);
     let finished = agent.until_state("p", Finished).await;
     assert_eq!(container_states(&finished), [("a", Finished, exited), ("b", Finished, exited)]);
     agent.until_logged("clean p").await;
-    let log = machine.log();
-    let order = ["create p-a", "create p-b", "start p-a", "start p-b", "release p"];
-    assert_eq!(log[..5], order);
+    let log = host.log();
+    let expected = ["create p-a", "create p-b", "start p-a", "start p-b", "release p"];
+    assert_eq!(log[..5], expected);
     assert_eq!(log[5..], ["clean p-a", "clean p-b", "clean p"]);
     assert_eq!(seen(&agent, "p-b"), Some(ObservedState::Exited));
     agent.leave().await;
@@ -85,18 +85,18 @@ async fn a_failed_container_stops_the_pod_and_is_named() {
         ),
         (ContainerExit::ExecutorDied, "executor died", None),
     ];
-    for (ending, message, exit_code) in cases {
+    for (exit, message, exit_code) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<FakeHost> = Arc::default();
-        let agent = running(&directory, &machine).await;
-        machine.exit("p-b", ending);
+        let host: Arc<FakeHost> = Arc::default();
+        let agent = running(&directory, &host).await;
+        host.exit("p-b", exit);
         let failed = agent.until_state("p", Failed).await;
         assert_eq!(failed.message, format!("container b: {message}"));
         assert_eq!(failed.exit_code, exit_code);
         let expected = [("a", Killed, "container b failed"), ("b", Failed, message)];
         assert_eq!(container_states(&failed), expected);
-        assert!(machine.log().contains(&"stop(3000) p-a".to_string()));
-        assert!(!machine.log().contains(&"stop(3000) p-b".to_string()));
+        assert!(host.log().contains(&"stop(3000) p-a".to_string()));
+        assert!(!host.log().contains(&"stop(3000) p-b".to_string()));
         agent.leave().await;
     }
 }
@@ -104,21 +104,21 @@ async fn a_failed_container_stops_the_pod_and_is_named() {
 #[tokio::test]
 async fn each_container_is_stopped_with_its_own_grace_period() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = pod("p", &["done", "quick", "slow"]);
     task.spec.pod[1].spec.kill_grace_ms = 50;
     task.spec.pod[2].spec.kill_grace_ms = 60_000;
     agent.assign(vec![task.clone()]).await;
     agent.until_state("p", Running).await;
-    exit(&machine, "p-done", 0);
+    exit(&host, "p-done", 0);
     until_container(&agent, "done", Finished).await;
     agent.assign(vec![Assignment { run: false, ..task }]).await;
     let killed = agent.until_state("p", Killed).await;
     let states: Vec<TaskState> = killed.containers.iter().map(|c| c.state).collect();
     assert_eq!(states, [Finished, Killed, Killed]);
     let stops: Vec<String> =
-        machine.log().into_iter().filter(|line| line.starts_with("stop")).collect();
+        host.log().into_iter().filter(|line| line.starts_with("stop")).collect();
     assert_eq!(stops, ["stop(50) p-quick", "stop(3000) p-slow"]);
     agent.leave().await;
 }
@@ -126,9 +126,9 @@ async fn each_container_is_stopped_with_its_own_grace_period() {
 #[tokio::test]
 async fn a_pod_that_never_ran_reports_every_container() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    machine.with(|state| state.hold_fetch = true);
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    host.with(|state| state.hold_fetch = true);
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = pod("p", &["a", "b"]);
     // The fake host only checks the image of the pod itself.
     let image = image("nginx");
@@ -138,10 +138,10 @@ async fn a_pod_that_never_ran_reports_every_container() {
     assert_eq!(container_states(&staging), [("a", Staging, ""), ("b", Staging, "")]);
     agent.assign(vec![Assignment { run: false, ..task }]).await;
     let killed = agent.until_state("p", Killed).await;
-    let words = "stopped before it ran";
-    assert_eq!(container_states(&killed), [("a", Killed, words), ("b", Killed, words)]);
+    let message = "stopped before it ran";
+    assert_eq!(container_states(&killed), [("a", Killed, message), ("b", Killed, message)]);
 
-    machine.with(|state| {
+    host.with(|state| {
         state.hold_fetch = false;
         state.refuse = Some(TerminalStatus::error("container b: no such image"));
     });
@@ -155,15 +155,15 @@ async fn a_pod_that_never_ran_reports_every_container() {
 #[tokio::test]
 async fn a_failed_start_stops_the_other_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    machine.with(|state| state.refuse_start = Some(TaskId::new("p-b")));
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    host.with(|state| state.refuse_start = Some(TaskId::new("p-b")));
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![pod("p", &["a", "b", "c"])]).await;
     let starting = agent.until(|waiting| waiting.iter().any(|s| s.state != Starting)).await;
     assert!(starting.iter().all(|s| s.state != Running), "not all ran");
     let failed = agent.until_state("p", Failed).await;
     assert_eq!(failed.message, "container b: no such program");
-    let log = machine.log();
+    let log = host.log();
     assert!(log.contains(&"stop(0) p-a".to_string()) && log.contains(&"stop(0) p-c".to_string()));
     assert!(!log.contains(&"start p-c".to_string()), "{log:?}");
     assert!(failed.containers.iter().all(|c| c.state.is_terminal()));
@@ -190,18 +190,18 @@ fn checked(commands: [Option<&str>; 2]) -> Assignment {
 #[tokio::test]
 async fn pod_health_combines_the_checks_of_all_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![checked([Some("true"), Some("true")])]).await;
     let healthy = |s: &TaskStatus| s.healthy == Some(true);
     let waiting = agent.until(|waiting| waiting.iter().any(healthy)).await;
     let status = waiting.iter().find(|s| healthy(s)).unwrap();
     assert!(status.containers.iter().all(|c| c.healthy == Some(true) && c.state == Running));
     assert_eq!(status.probes.as_ref().map(|p| p.health.len()), Some(2));
-    let probed = machine.with(|state| state.probed.clone());
+    let probed = host.with(|state| state.probed.clone());
     assert_eq!(probed, BTreeSet::from(["p-a", "p-b"].map(TaskId::new)));
     // An exited container is no longer probed, and its health no longer counts.
-    exit(&machine, "p-a", 0);
+    exit(&host, "p-a", 0);
     let half = until_container(&agent, "a", Finished).await;
     assert_eq!((half.healthy, half.containers[0].healthy), (Some(true), Some(true)));
     agent.leave().await;
@@ -210,12 +210,12 @@ async fn pod_health_combines_the_checks_of_all_containers() {
 #[tokio::test]
 async fn an_unhealthy_container_stops_its_pod() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![checked([None, Some("false")])]).await;
     let killed = agent.until_state("p", Killed).await;
-    let words = format!("container b: {UNHEALTHY}");
-    assert_eq!((killed.message.as_str(), killed.healthy), (words.as_str(), Some(false)));
+    let message = format!("container b: {UNHEALTHY}");
+    assert_eq!((killed.message.as_str(), killed.healthy), (message.as_str(), Some(false)));
     let healths: Vec<Option<bool>> = killed.containers.iter().map(|c| c.healthy).collect();
     assert_eq!(healths, [None, Some(false)]);
     agent.leave().await;
@@ -224,34 +224,34 @@ async fn an_unhealthy_container_stops_its_pod() {
 /// Restarts the agent of a running pod, with the host's containers in the states `found`. Returns
 /// the new agent, with all earlier statuses acknowledged.
 async fn restarted(
-    machine: &Arc<FakeHost>,
+    host: &Arc<FakeHost>,
     directory: &tempfile::TempDir,
     found: HostContainers,
 ) -> Agent {
-    let agent = running(directory, machine).await;
+    let agent = running(directory, host).await;
     for status in agent.waiting() {
         agent.handle.acknowledge(vec![key_of(&status)]).await;
     }
     agent.settle().await;
     agent.leave().await;
-    machine.with(|state| {
+    host.with(|state| {
         state.log.clear();
         state.found = found.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
     });
-    Agent::start(directory.path(), machine, "boot").await
+    Agent::start(directory.path(), host, "boot").await
 }
 
 #[tokio::test]
 async fn a_restarted_agent_adopts_the_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
+    let host: Arc<FakeHost> = Arc::default();
     let found: HostContainers = &[("p-a", "running"), ("p-b", "running")];
-    let agent = restarted(&machine, &directory, found).await;
+    let agent = restarted(&host, &directory, found).await;
     agent.settle().await;
     assert_eq!(agent.waiting(), [], "nothing new is reported");
-    assert_eq!(machine.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
+    assert_eq!(host.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
     assert_eq!(seen(&agent, "p-a"), Some(ObservedState::Running));
-    exit(&machine, "p-a", 7);
+    exit(&host, "p-a", 7);
     let failed = agent.until_state("p", Failed).await;
     assert_eq!(failed.message, "container a: Command exited with status 7");
     agent.until_logged("clean p").await;
@@ -261,13 +261,13 @@ async fn a_restarted_agent_adopts_the_containers() {
 #[tokio::test]
 async fn a_restarted_agent_detects_exited_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
+    let host: Arc<FakeHost> = Arc::default();
     let found: HostContainers = &[("p-a", "finished"), ("p-b", "running")];
-    let agent = restarted(&machine, &directory, found).await;
+    let agent = restarted(&host, &directory, found).await;
     let half = until_container(&agent, "a", Finished).await;
     assert_eq!((half.state, half.containers[1].state), (Running, Running));
-    assert_eq!(machine.log(), ["resize(1048576) p-b"]);
-    exit(&machine, "p-b", 0);
+    assert_eq!(host.log(), ["resize(1048576) p-b"]);
+    exit(&host, "p-b", 0);
     agent.until_state("p", Finished).await;
     agent.leave().await;
 
@@ -284,16 +284,16 @@ async fn a_restarted_agent_detects_exited_containers() {
     ];
     for (found, state, message) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<FakeHost> = Arc::default();
-        let agent = restarted(&machine, &directory, found).await;
-        let ended = agent.until_state("p", state).await;
-        assert_eq!(ended.message, message, "{found:?}");
-        assert!(ended.containers.iter().all(|c| c.state.is_terminal()), "{ended:?}");
+        let host: Arc<FakeHost> = Arc::default();
+        let agent = restarted(&host, &directory, found).await;
+        let status = agent.until_state("p", state).await;
+        assert_eq!(status.message, message, "{found:?}");
+        assert!(status.containers.iter().all(|c| c.state.is_terminal()), "{status:?}");
         agent.until_logged("clean p-b").await;
         agent.leave().await;
         // The exit is reported once, no matter how often the agent restarts.
-        let agent = Agent::start(directory.path(), &machine, "boot").await;
-        assert_eq!(agent.waiting().last(), Some(&ended), "{found:?}");
+        let agent = Agent::start(directory.path(), &host, "boot").await;
+        assert_eq!(agent.waiting().last(), Some(&status), "{found:?}");
         assert_eq!(seen(&agent, "p"), Some(ObservedState::Exited));
         agent.leave().await;
     }
@@ -309,20 +309,20 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
     ];
     for (found, done) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<FakeHost> = Arc::default();
-        machine.with(|state| state.hold_create = true);
-        let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+        let host: Arc<FakeHost> = Arc::default();
+        host.with(|state| state.hold_create = true);
+        let mut agent = Agent::start(directory.path(), &host, "boot").await;
         agent.assign(vec![pod("p", &["a", "b"])]).await;
         agent.until_state("p", Starting).await;
         agent.leave().await;
-        machine.with(|state| {
+        host.with(|state| {
             state.hold_create = false;
             state.log.clear();
             state.found = found.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
         });
-        let agent = Agent::start(directory.path(), &machine, "boot").await;
+        let agent = Agent::start(directory.path(), &host, "boot").await;
         agent.until_state("p", Running).await;
-        let log: Vec<String> = machine
+        let log: Vec<String> = host
             .log()
             .into_iter()
             .filter(|line| line.starts_with("create") || line.starts_with("start"))
@@ -335,14 +335,14 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
 #[tokio::test]
 async fn containers_of_an_unassigned_pod_are_stopped() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    machine.with(|state| {
+    let host: Arc<FakeHost> = Arc::default();
+    host.with(|state| {
         state.found = vec![(TaskId::new("p-a"), "running"), (TaskId::new("p-b"), "created")];
     });
-    let agent = Agent::start(directory.path(), &machine, "boot").await;
+    let agent = Agent::start(directory.path(), &host, "boot").await;
     for id in ["p-a", "p-b"] {
         agent.until_logged(&format!("clean {id}")).await;
-        assert!(machine.log().contains(&format!("stop(0) {id}")));
+        assert!(host.log().contains(&format!("stop(0) {id}")));
     }
     assert_eq!(agent.waiting(), []);
     agent.leave().await;
@@ -351,8 +351,8 @@ async fn containers_of_an_unassigned_pod_are_stopped() {
 #[tokio::test]
 async fn a_node_shutdown_stops_whole_pods() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let agent = running(&directory, &machine).await;
+    let host: Arc<FakeHost> = Arc::default();
+    let agent = running(&directory, &host).await;
     agent.handle.stop_all().await.unwrap();
     let killed = agent.until_state("p", Killed).await;
     assert_eq!(killed.message, NODE_SHUTDOWN);

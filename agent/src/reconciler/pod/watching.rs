@@ -27,26 +27,26 @@ struct Member {
 impl PodWatch {
     /// Starts the checks of all running containers.
     pub(in crate::reconciler) fn begin<P: Driver>(
-        performer: &Arc<P>,
+        driver: &Arc<P>,
         pod: Arc<Assignment>,
         ip: Option<String>,
         resumed: &InitialCheckState,
         gate: &Arc<Semaphore>,
-        mut ends: watch::Receiver<PodExits>,
+        mut exits: watch::Receiver<PodExits>,
     ) -> Self {
         let members = pod.spec.pod.iter().zip(parts_of(resumed, &pod)).map(|(task, resumed)| {
             let healthy = resumed.healthy;
             let container = Arc::new(member(&pod, task));
             let has_health = !container.spec.health_checks.is_empty();
-            let (performer, gate) = (Arc::clone(performer), Arc::clone(gate));
-            let checks = Checks::start(performer, container, ip.clone(), resumed, gate);
+            let (driver, gate) = (Arc::clone(driver), Arc::clone(gate));
+            let checks = Checks::start(driver, container, ip.clone(), resumed, gate);
             Member { checks, has_health, healthy }
         });
         let members = members.collect();
-        if ends.borrow().exits.iter().any(Option::is_some) {
-            ends.mark_changed();
+        if exits.borrow().exits.iter().any(Option::is_some) {
+            exits.mark_changed();
         }
-        Self { pod, ends, members }
+        Self { pod, ends: exits, members }
     }
 
     /// Stops probing.
@@ -75,19 +75,19 @@ impl PodWatch {
 
     /// Stops the checks of exited or stopping containers, so that their failures are not reported.
     fn handle_exits(&mut self) {
-        let ends = self.ends.borrow_and_update();
-        for (member, ending) in self.members.iter_mut().zip(&ends.exits) {
-            if ending.is_some() || ends.first_failure.is_some() {
+        let exits = self.ends.borrow_and_update();
+        for (member, exit) in self.members.iter_mut().zip(&exits.exits) {
+            if exit.is_some() || exits.first_failure.is_some() {
                 member.checks.stop();
             }
         }
     }
 
     fn status_event(&self) -> TaskEvent {
-        let ends = self.ends.borrow();
-        let ended = container_statuses(&ends, &self.pod.spec.pod, None);
-        let containers = self.pod.spec.pod.iter().zip(&self.members).zip(ended);
-        let containers = containers.map(|((task, member), ended)| {
+        let exits = self.ends.borrow();
+        let exit_statuses = container_statuses(&exits, &self.pod.spec.pod, None);
+        let containers = self.pod.spec.pod.iter().zip(&self.members).zip(exit_statuses);
+        let containers = containers.map(|((task, member), exit_statuses)| {
             let runs = || ContainerStatus {
                 name: task.name.clone(),
                 state: TaskState::Running,
@@ -95,11 +95,11 @@ impl PodWatch {
                 healthy: None,
                 exit_code: None,
             };
-            ContainerStatus { healthy: member.healthy, ..ended.unwrap_or_else(runs) }
+            ContainerStatus { healthy: member.healthy, ..exit_statuses.unwrap_or_else(runs) }
         });
         TaskEvent::Containers {
             containers: containers.collect(),
-            healthy: overall(&self.members, &ends),
+            healthy: overall(&self.members, &exits),
             probes: self.probes(),
         }
     }
@@ -107,10 +107,10 @@ impl PodWatch {
     /// Returns the probe states of all containers, in definition order.
     fn probes(&self) -> ProbeReport {
         let mut all = ProbeReport::default();
-        for told in self.members.iter().map(|member| member.checks.reported()) {
-            all.health.extend(told.health.iter().cloned());
-            all.readiness.extend(told.readiness.iter().cloned());
-            all.check = all.check.or(told.check);
+        for reported in self.members.iter().map(|member| member.checks.reported()) {
+            all.health.extend(reported.health.iter().cloned());
+            all.readiness.extend(reported.readiness.iter().cloned());
+            all.check = all.check.or(reported.check);
         }
         all
     }
@@ -118,8 +118,8 @@ impl PodWatch {
 
 /// Returns unhealthy if any running container is, and healthy if all running containers with health
 /// checks are.
-fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
-    let runs = members.iter().zip(&ends.exits).filter(|(_, ending)| ending.is_none());
+fn overall(members: &[Member], exits: &PodExits) -> Option<bool> {
+    let runs = members.iter().zip(&exits.exits).filter(|(_, exit)| exit.is_none());
     let healths: Vec<Option<bool>> =
         runs.filter(|(member, _)| member.has_health).map(|(member, _)| member.healthy).collect();
     if healths.contains(&Some(false)) {
@@ -130,18 +130,18 @@ fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
 
 /// Splits the pod's saved probe state by container.
 fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckState> {
-    let mut told = resumed.probes.clone().unwrap_or_default();
+    let mut reported = resumed.probes.clone().unwrap_or_default();
     let part = |task: &bramble_core::model::PodTask| {
         let spec = &task.spec;
-        let fits = told.health.len() >= spec.health_checks.len()
-            && told.readiness.len() >= spec.readiness.len();
+        let fits = reported.health.len() >= spec.health_checks.len()
+            && reported.readiness.len() >= spec.readiness.len();
         let probes = fits.then(|| ProbeReport {
-            health: told.health.drain(..spec.health_checks.len()).collect(),
-            readiness: told.readiness.drain(..spec.readiness.len()).collect(),
+            health: reported.health.drain(..spec.health_checks.len()).collect(),
+            readiness: reported.readiness.drain(..spec.readiness.len()).collect(),
             check: None,
         });
         let healthy = match &probes {
-            Some(told) if !told.health.is_empty() => overall_of(told),
+            Some(reported) if !reported.health.is_empty() => overall_of(reported),
             _ => None,
         };
         InitialCheckState { healthy, probes, running_since_ms: resumed.running_since_ms }
@@ -149,9 +149,9 @@ fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckSt
     pod.spec.pod.iter().map(part).collect()
 }
 
-fn overall_of(told: &ProbeReport) -> Option<bool> {
-    if told.health.iter().any(|health| health.alive == Some(false)) {
+fn overall_of(report: &ProbeReport) -> Option<bool> {
+    if report.health.iter().any(|health| health.alive == Some(false)) {
         return Some(false);
     }
-    told.health.iter().all(|health| health.alive == Some(true)).then_some(true)
+    report.health.iter().all(|health| health.alive == Some(true)).then_some(true)
 }

@@ -78,7 +78,7 @@ fn strings(value: &Value) -> Vec<&str> {
 
 #[test]
 fn command_lines_follow_docker_and_mesos() {
-    let args = |words: &[&str]| TaskCommand::Args(words.iter().map(|w| w.to_string()).collect());
+    let args = |argv: &[&str]| TaskCommand::Args(argv.iter().map(|w| w.to_string()).collect());
     let shell = ["/bin/sh", "-c", "x y"];
     let cases: [(bool, TaskCommand, Option<&str>, &[&str]); 7] = [
         (true, TaskCommand::ImageDefault, None, &["/entry", "default"]),
@@ -116,10 +116,10 @@ fn devices_are_passed_through_without_privileges() {
         let mut launch = launch(image);
         launch.devices = vec![stick.clone(), bus.clone()];
         let config = json_of(&launch, &v1_host());
-        let made = config["linux"]["devices"].as_array().expect("a list");
-        let paths: Vec<&str> = made.iter().filter_map(|d| d["path"].as_str()).collect();
+        let devices = config["linux"]["devices"].as_array().expect("a list");
+        let paths: Vec<&str> = devices.iter().filter_map(|d| d["path"].as_str()).collect();
         assert_eq!(paths, ["/dev/zigbee", "/dev/bus/usb/001/004", "/dev/i2c-1"]);
-        assert!(made.iter().all(|device| device["type"] == "c" && device["fileMode"] == 0o666));
+        assert!(devices.iter().all(|device| device["type"] == "c" && device["fileMode"] == 0o666));
         let rules = config["linux"]["resources"]["devices"].as_array().expect("a list");
         assert_eq!((rules.len(), &rules[0]["allow"]), (4, &false.into()));
         let minors: Vec<i64> = rules[1..].iter().filter_map(|r| r["minor"].as_i64()).collect();
@@ -218,8 +218,8 @@ fn command_tasks_see_only_what_is_listed() {
     assert_eq!(config["process"]["cwd"], SANDBOX);
     let mut below = launch(false);
     below.sandbox = "/usr/local/bramble/sandbox".into();
-    let refused = configure(&below, &v1_host());
-    assert!(matches!(refused, Err(ConfigError::DataDirVisible { .. })));
+    let result = configure(&below, &v1_host());
+    assert!(matches!(result, Err(ConfigError::DataDirVisible { .. })));
 }
 
 #[test]
@@ -274,8 +274,8 @@ fn forbidden_options_are_rejected_by_name() {
     parameter(&mut dropped, "cap-drop", "ALL");
     parameter(&mut dropped, "cap-add", "net_bind_service");
     let config = json_of(&dropped, &v1_host());
-    let kept = strings(&config["process"]["capabilities"]["bounding"]);
-    assert_eq!(kept, ["CAP_NET_BIND_SERVICE"]);
+    let bounding = strings(&config["process"]["capabilities"]["bounding"]);
+    assert_eq!(bounding, ["CAP_NET_BIND_SERVICE"]);
 }
 
 #[test]
@@ -297,12 +297,12 @@ fn the_working_directory_comes_from_the_image_or_the_sandbox() {
         (None, false, "/"),
         (None, true, SANDBOX),
     ];
-    for (given, in_sandbox, want) in rows {
+    for (working_dir, in_sandbox, want) in rows {
         let mut launch = launch(true);
-        launch.image.as_mut().expect("an image").working_dir = given.map(str::to_string);
+        launch.image.as_mut().expect("an image").working_dir = working_dir.map(str::to_string);
         launch.assignment.spec.image.as_mut().expect("an image").in_sandbox = in_sandbox;
         let config = json_of(&launch, &v1_host());
-        assert_eq!(config["process"]["cwd"], want, "{given:?} {in_sandbox}");
+        assert_eq!(config["process"]["cwd"], want, "{working_dir:?} {in_sandbox}");
     }
 }
 
@@ -316,8 +316,8 @@ fn a_volume_cannot_replace_the_root() {
             host_path: "/srv".into(),
             mode: VolumeMode::ReadWrite,
         }];
-        let refused = configure(&launch, &v1_host());
-        assert!(matches!(refused, Err(ConfigError::VolumeTarget { .. })), "{path}: {refused:?}");
+        let result = configure(&launch, &v1_host());
+        assert!(matches!(result, Err(ConfigError::VolumeTarget { .. })), "{path}: {result:?}");
     }
 }
 
@@ -351,7 +351,7 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
     for image in [false, true] {
         let mut launch = launch(image);
         launch.volumes.insert("data".into(), "/data/volumes/db#data#1".into());
-        let shown = |host_path: &str| Volume::Host {
+        let host_volume = |host_path: &str| Volume::Host {
             container_path: "/var/lib/db".into(),
             host_path: host_path.into(),
             mode: VolumeMode::ReadOnly,
@@ -365,7 +365,7 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
             profile_name: None,
             constraints: vec![],
         };
-        launch.assignment.spec.volumes = vec![persistent, shown("data")];
+        launch.assignment.spec.volumes = vec![persistent, host_volume("data")];
         let config = json_of(&launch, &v1_host());
         let mounts = config["mounts"].as_array().expect("mounts");
         let of = |path: &str| {
@@ -376,7 +376,7 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
         assert!(of("/mnt/mesos/sandbox/data") && !of("/var/lib/db"), "image {image}");
         assert_eq!(crate::runtime::mounts::absent_volume(&launch, &Parameters::default()), None);
         // The task can write to its volumes, so a path inside one could be a symlink to anywhere.
-        launch.assignment.spec.volumes[1] = shown("data/link");
+        launch.assignment.spec.volumes[1] = host_volume("data/link");
         assert!(configure(&launch, &v1_host()).is_err());
     }
 }

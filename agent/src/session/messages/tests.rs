@@ -47,7 +47,7 @@ impl Leader {
             let (receive, send) = split(theirs);
             let directory = Directory::default();
             let (bare, (_, hardware)) = (record(), watch::channel(Arc::default()));
-            let heard = MessageContext {
+            let context = MessageContext {
                 reconciling: &reconciling,
                 directory: &directory,
                 images: &images,
@@ -58,7 +58,7 @@ impl Leader {
                 gateway: None,
                 reach: None,
             };
-            exchange_messages(&bare, heard, send, receive).await
+            exchange_messages(&bare, context, send, receive).await
         });
         Leader { send, receive, speaking }
     }
@@ -81,7 +81,7 @@ impl Leader {
     }
 
     async fn offer_at(&mut self, generation: u64) -> Offer {
-        self.receive_until(|said| match said {
+        self.receive_until(|message| match message {
             ToMaster::Offer(offer) if offer.generation == generation => Some(offer),
             _ => None,
         })
@@ -89,7 +89,7 @@ impl Leader {
     }
 
     async fn status(&mut self, state: TaskState) -> TaskStatus {
-        self.receive_until(|said| match said {
+        self.receive_until(|message| match message {
             ToMaster::Statuses(statuses) => statuses.into_iter().find(|s| s.state == state),
             _ => None,
         })
@@ -108,7 +108,7 @@ async fn the_handshake_is_hello_then_welcome() {
         (Some(ToAgent::Acknowledge(vec![])), Some("the leader sent an unexpected message")),
         (None, Some("the leader closed the session")),
     ];
-    for (answer, expected) in cases {
+    for (response, expected) in cases {
         let (ours, theirs) = duplex(PIPE_BYTES);
         let leader = tokio::spawn(async move {
             let (mut receive, mut send) = split(ours);
@@ -117,8 +117,8 @@ async fn the_handshake_is_hello_then_welcome() {
                 hello,
                 Some(ToMaster::Hello { agent: record(), life: 7, services: true, serves: true })
             );
-            if let Some(answer) = answer {
-                write_frame(&mut send, &answer).await.unwrap();
+            if let Some(response) = response {
+                write_frame(&mut send, &response).await.unwrap();
             }
         });
         let (mut receive, mut send) = split(theirs);
@@ -131,8 +131,8 @@ async fn the_handshake_is_hello_then_welcome() {
 #[tokio::test]
 async fn statuses_are_sent_again_on_every_session_until_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
-    let machine = Arc::default();
-    let agent = FakeAgent::start(directory.path(), &machine, "boot").await;
+    let host = Arc::default();
+    let agent = FakeAgent::start(directory.path(), &host, "boot").await;
     let mut leader = Leader::of(&agent);
     leader.send_frame(set(1, None, vec![assignment("a", true)])).await;
     let running = leader.status(TaskState::Running).await;
@@ -141,7 +141,7 @@ async fn statuses_are_sent_again_on_every_session_until_acknowledged() {
     let mut leader = Leader::of(&agent);
     assert_eq!(leader.status(TaskState::Running).await, running, "sent again");
     leader.send_frame(ToAgent::Acknowledge(vec![key_of(&running)])).await;
-    machine.exit("a", ContainerExit::Exited(exited(0, false)));
+    host.exit("a", ContainerExit::Exited(exited(0, false)));
     let finished = leader.status(TaskState::Finished).await;
     assert_eq!(finished.sequence, running.sequence + 1);
     drop(leader);
@@ -166,7 +166,7 @@ async fn offers_are_sent_only_when_assignments_change() {
     leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
     leader.send_frame(set(6, Some(5), vec![assignment("b", true)])).await;
     let offers = leader
-        .receive_until(|said| match said {
+        .receive_until(|message| match message {
             ToMaster::Offer(offer) => Some(offer),
             _ => None,
         })
@@ -183,12 +183,12 @@ async fn a_gap_triggers_a_resync_and_stale_sets_are_ignored() {
     leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
     leader.send_frame(set(4, None, vec![])).await;
     leader.send_frame(set(9, Some(7), vec![assignment("b", true)])).await;
-    leader.receive_until(|said| (said == ToMaster::Resync).then_some(())).await;
+    leader.receive_until(|message| (message == ToMaster::Resync).then_some(())).await;
     assert_eq!(agent.handle.held.borrow().generation, 5);
     leader.send_frame(set(9, None, vec![assignment("b", true)])).await;
     leader.offer_at(9).await;
-    let seen = |id| agent.handle.roster.state_of(&TaskId::new(id));
-    assert!(seen("b").is_some());
+    let state_of = |id| agent.handle.roster.state_of(&TaskId::new(id));
+    assert!(state_of("b").is_some());
     assert!(!leader.speaking.is_finished());
     agent.leave().await;
 }
@@ -201,11 +201,11 @@ async fn volume_removal_is_confirmed_on_every_session_that_requests_it() {
     for _ in 0..2 {
         let mut leader = Leader::of(&agent);
         leader.send_frame(ToAgent::RemoveVolumes(ids.clone())).await;
-        let mut gone = Vec::new();
-        while gone != ids {
-            gone.extend(
+        let mut removed = Vec::new();
+        while removed != ids {
+            removed.extend(
                 leader
-                    .receive_until(|said| match said {
+                    .receive_until(|message| match message {
                         ToMaster::VolumesRemoved(ids) => Some(ids),
                         _ => None,
                     })
@@ -219,32 +219,32 @@ async fn volume_removal_is_confirmed_on_every_session_that_requests_it() {
 #[tokio::test]
 async fn a_lease_is_requested_when_needed_and_its_ttl_is_capped() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<crate::reconciler::fake::FakeHost> = Arc::default();
-    let agent = FakeAgent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<crate::reconciler::fake::FakeHost> = Arc::default();
+    let agent = FakeAgent::start(directory.path(), &host, "boot").await;
     let mut leader = Leader::of(&agent);
     leader.send_frame(set(1, None, vec![assignment("plain", true)])).await;
     leader.status(TaskState::Running).await;
     let mut task = assignment("a", true);
     task.spec.alone.leased = true;
     leader.send_frame(set(2, Some(1), vec![task])).await;
-    let asked = |said| match said {
+    let lease_request = |message| match message {
         ToMaster::Renew { asked_ms } => Some(asked_ms),
         _ => None,
     };
-    let first = leader.receive_until(asked).await;
+    let first = leader.receive_until(lease_request).await;
     // The agent repeats the request whether or not it got a response.
-    let second = leader.receive_until(asked).await;
+    let second = leader.receive_until(lease_request).await;
     assert!(first < second && second <= uptime_ms());
     // A lease starts at the time of the request and never lasts longer than `LEASE_MS`.
     leader.send_frame(ToAgent::Lease { asked_ms: second, ttl_ms: u64::MAX }).await;
     leader.status(TaskState::Running).await;
-    let until = |id: &str| machine.with(|state| state.leases.get(&TaskId::new(id)).copied());
+    let until = |id: &str| host.with(|state| state.leases.get(&TaskId::new(id)).copied());
     assert_eq!((until("a"), until("plain")), (Some(second + LEASE_MS), None));
     leader.send_frame(ToAgent::Lease { asked_ms: u64::MAX, ttl_ms: LEASE_MS }).await;
     let renewed = |state: &crate::reconciler::fake::FakeHostState| {
         state.leases.get(&TaskId::new("a")).is_some_and(|until| *until > second + LEASE_MS)
     };
-    within(machine.until(renewed)).await;
+    within(host.until(renewed)).await;
     assert!(until("a").is_some_and(|until| until <= uptime_ms() + LEASE_MS));
 }
 
@@ -255,17 +255,17 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
     let images: Arc<Exchange> = Arc::default();
     let mut leader = Leader::of_images(&agent, Arc::clone(&images));
     leader.offer_at(0).await;
-    let asking = images.find_holders("x:1".into(), None);
-    let answering = async {
-        let inquiry = leader.receive_until(|said| match said {
+    let query = images.find_holders("x:1".into(), None);
+    let responder = async {
+        let inquiry = leader.receive_until(|message| match message {
             ToMaster::WhoHolds { inquiry, reference, .. } if reference == "x:1" => Some(inquiry),
             _ => None,
         });
         let inquiry = inquiry.await;
         leader.send_frame(ToAgent::Holders { inquiry, holders: vec![] }).await;
     };
-    let (answer, ()) = tokio::join!(asking, answering);
-    assert_eq!(answer, Some(vec![]));
+    let (response, ()) = tokio::join!(query, responder);
+    assert_eq!(response, Some(vec![]));
     agent.leave().await;
 }
 

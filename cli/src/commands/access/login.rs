@@ -52,7 +52,7 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     })?;
     let presented = fingerprint(&ca);
     match &args.fingerprint {
-        Some(given) if is_fingerprint(&ca, given) => {}
+        Some(expected) if is_fingerprint(&ca, expected) => {}
         Some(_) => bail!("CA fingerprint mismatch: the server presented {presented}"),
         None => confirm(&address, &presented)?,
     }
@@ -104,11 +104,11 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
 
 pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     let mut logins = Logins::read()?;
-    let known = match &args.node {
+    let saved = match &args.node {
         Some(url) => logins.at(&address(url)?.1),
         None => logins.logins.first(),
     };
-    let Some(login) = known.cloned() else { bail!("no matching login") };
+    let Some(login) = saved.cloned() else { bail!("no matching login") };
     logins.logins.retain(|other| *other != login);
     logins.write()?;
     let (address, token_name) = (login.address.clone(), login.token_name.clone());

@@ -132,8 +132,8 @@ async fn token_owner<'a>(client: &Client, user: &'a str) -> Result<Option<&'a st
 
 /// Returns the users that the caller is allowed to see.
 async fn users(client: &Client) -> Result<ApiResponse<Users>> {
-    let WhoAmI { user, rights } = client.whoami().await?.parse()?;
-    if user.is_none() || rights.get(&GroupId::root()) == Some(&Role::Admin) {
+    let WhoAmI { user, rights: roles } = client.whoami().await?.parse()?;
+    if user.is_none() || roles.get(&GroupId::root()) == Some(&Role::Admin) {
         return Ok(client.users().await?);
     }
     Ok(client.own_user().await?)
@@ -147,8 +147,8 @@ fn done(global: &GlobalArgs, text: &str) -> Result<u8> {
 }
 
 async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> {
-    let known = user(client, &args.name).await?.is_some();
-    if known && args.rights.is_empty() && !args.no_password {
+    let exists = user(client, &args.name).await?.is_some();
+    if exists && args.rights.is_empty() && !args.no_password {
         bail!(
             "user {0} already exists. Specify new roles, or change the password with \
              `bramble user passwd {0}`",
@@ -158,12 +158,12 @@ async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> 
     let mut change = json!({});
     if !args.rights.is_empty() {
         change["rights"] = parse_roles(&args.rights)?;
-    } else if !known {
+    } else if !exists {
         change["rights"] = json!({ "/": "view" });
     }
     if args.no_password {
         change["password"] = "".into();
-    } else if !known {
+    } else if !exists {
         change["password"] = password(&args.name).await?.into();
     }
     let Some(user) = global.print_or_parse(client.put_user(&args.name, &change).await?)? else {
@@ -180,19 +180,19 @@ async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
 /// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
 fn parse_roles(specs: &[String]) -> Result<Value> {
     const ROLES: [&str; 3] = ["view", "operate", "admin"];
-    let mut rights: BTreeMap<String, usize> = BTreeMap::new();
+    let mut roles: BTreeMap<String, usize> = BTreeMap::new();
     for spec in specs {
         let (role, group) = spec.split_once(':').unwrap_or((spec, "/"));
-        let Some(role) = ROLES.iter().position(|known| *known == role) else {
+        let Some(role) = ROLES.iter().position(|entry| *entry == role) else {
             bail!(
                 "invalid role {spec:?}: expected view, operate or admin, optionally with a \
                  group, such as operate:/shop"
             );
         };
-        let known = rights.entry(format!("/{}", group.trim_matches('/'))).or_default();
-        *known = role.max(*known);
+        let entry = roles.entry(format!("/{}", group.trim_matches('/'))).or_default();
+        *entry = role.max(*entry);
     }
-    Ok(rights.into_iter().map(|(group, role)| (group, ROLES[role])).collect())
+    Ok(roles.into_iter().map(|(group, role)| (group, ROLES[role])).collect())
 }
 
 /// Validates a user or token name against the API's rules.
@@ -271,11 +271,11 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
     }
     let response = client.create_token(owner, &args.name, &body).await?;
     let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
-    if let Some(end) = response.parse().ok().and_then(|token| token.expires_at)
-        && lifetime.is_none_or(|lifetime| expires_sooner(&end, lifetime))
+    if let Some(expires_at) = response.parse().ok().and_then(|token| token.expires_at)
+        && lifetime.is_none_or(|lifetime| expires_sooner(&expires_at, lifetime))
     {
         note!(
-            "note: the token expires with your login, at {end}. Use --confirm-password to avoid that"
+            "note: the token expires with your login, at {expires_at}. Use --confirm-password to avoid that"
         );
     }
     let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
@@ -283,10 +283,10 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
     Ok(0)
 }
 
-/// Returns whether a token that expires at `end` has a much shorter lifetime than requested.
-fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
+/// Returns whether a token that expires at `expires_at` has a much shorter lifetime than requested.
+fn expires_sooner(expires_at: &str, lifetime_ms: u64) -> bool {
     let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
-    timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)
+    timestamp::parse(expires_at).is_some_and(|expires_at| expires_at.0 + DAY_MS / 2 < now + lifetime_ms)
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
@@ -294,7 +294,7 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
     for user in &all.users {
         let tokens = user.tokens.iter().map(|token| match &token.expires_at {
-            Some(end) => format!("{} (until {end})", token.name),
+            Some(expires_at) => format!("{} (until {expires_at})", token.name),
             None => token.name.clone(),
         });
         let password = if user.has_password { "yes" } else { "no" };

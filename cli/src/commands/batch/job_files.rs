@@ -17,8 +17,8 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
         for job in jobs {
             client.validate_job(name_of(job), job).await.with_context(|| context(job))?;
         }
-        let known = client.jobs().await?.with_subject("job list").parse()?;
-        ordered = in_order(jobs, &known)?;
+        let existing = client.jobs().await?.with_subject("job list").parse()?;
+        ordered = in_order(jobs, &existing)?;
     }
     for job in ordered {
         let response = client.put_job(name_of(job), job).await.with_context(|| context(job))?;
@@ -41,12 +41,12 @@ fn name_of(job: &Value) -> &str {
     job["name"].as_str().unwrap_or_default()
 }
 
-/// Sorts jobs after their dependencies, including indirect ones through the cluster's `known` jobs.
-fn in_order<'a>(jobs: &'a [Value], known: &[JobSummary]) -> Result<Vec<&'a Value>> {
+/// Sorts jobs after their dependencies, including indirect ones through the cluster's `existing` jobs.
+fn in_order<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Value>> {
     let parents = |job: &Value| job.get("parents").and_then(string_list).unwrap_or_default();
-    let known = known.iter().map(|job| (job.name.as_str(), job.parents.clone()));
+    let existing = existing.iter().map(|job| (job.name.as_str(), job.parents.clone()));
     let mut pending: BTreeMap<&str, Vec<String>> =
-        known.chain(jobs.iter().map(|job| (name_of(job), parents(job)))).collect();
+        existing.chain(jobs.iter().map(|job| (name_of(job), parents(job)))).collect();
     for (name, parents) in &pending {
         if let Some(parent) = parents.iter().find(|parent| !pending.contains_key(parent.as_str())) {
             bail!("job {name}: /parents: unknown job {parent}");
@@ -86,11 +86,11 @@ mod tests {
             parents: parents.iter().map(ToString::to_string).collect(),
             ..JobSummary::default()
         };
-        let known = [summary("a", &[]), summary("b", &["a"]), summary("c", &["b"])];
+        let existing = [summary("a", &[]), summary("b", &["a"]), summary("c", &["b"])];
         let reordered = [job("a", &["c"]), job("b", &[])];
-        assert_eq!(in_order(&reordered, &known).unwrap(), [&reordered[1], &reordered[0]]);
-        let refused = |job| in_order(&[job], &known).unwrap_err().to_string();
-        assert!(refused(job("a", &["c"])).contains("blocks these jobs: a, b, c;"));
-        assert!(refused(job("d", &["x"])).ends_with("unknown job x"));
+        assert_eq!(in_order(&reordered, &existing).unwrap(), [&reordered[1], &reordered[0]]);
+        let error_for = |job| in_order(&[job], &existing).unwrap_err().to_string();
+        assert!(error_for(job("a", &["c"])).contains("blocks these jobs: a, b, c;"));
+        assert!(error_for(job("d", &["x"])).ends_with("unknown job x"));
     }
 }

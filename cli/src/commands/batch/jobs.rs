@@ -92,13 +92,13 @@ pub enum JobCommand {
 /// Runs `bramble jobs`.
 pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Result<u8> {
     let jobs = client.jobs().await?.parse()?;
-    let shown = jobs.iter().filter(|job| args.all || !job.single);
+    let visible = jobs.iter().filter(|job| args.all || !job.single);
     if global.json {
-        print_json(&serde_json::to_value(shown.collect::<Vec<_>>())?)?;
+        print_json(&serde_json::to_value(visible.collect::<Vec<_>>())?)?;
         return Ok(0);
     }
     let mut table = Table::new(&["JOB", "SCHEDULE", "NEXT", "LAST", "ACTIVE", "COMMAND"]);
-    for job in shown {
+    for job in visible {
         table.row(vec![
             job.name.clone(),
             format_trigger(job),
@@ -342,7 +342,7 @@ fn why(details: &JobDetails) -> String {
 fn run_duration(run: &RunView) -> String {
     let time = |text: &Option<String>| timestamp::parse(text.as_deref()?);
     match (time(&run.started), time(&run.ended)) {
-        (Some(started), Some(ended)) => format!("{:.1}s", ended.since_ms(started) as f64 / 1000.0),
+        (Some(started), Some(finished)) => format!("{:.1}s", finished.since_ms(started) as f64 / 1000.0),
         (Some(_), None) => since(run.started.as_deref().unwrap_or_default()),
         _ => "-".into(),
     }

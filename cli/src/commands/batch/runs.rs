@@ -27,18 +27,18 @@ pub fn path(job: &str) -> String {
 
 /// Fetches a job and its runs.
 pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
-    let answer = client.get(&path(job)).await?;
-    serde_json::from_value(answer).context("failed to parse the response")
+    let response = client.get(&path(job)).await?;
+    serde_json::from_value(response).context("failed to parse the response")
 }
 
 /// Streams a run's output and returns its exit code. Ctrl-C stops the run.
 pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
-    let mut ends = ShutdownSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     tokio::select! {
         code = follow(client, started) => code,
-        () = ends.received() => {
-            let own = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
-            client.call(Method::DELETE, &own, None).await?;
+        () = signals.received() => {
+            let run_path = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
+            client.call(Method::DELETE, &run_path, None).await?;
             note!("run stopped");
             Ok(EXIT_INTERRUPTED)
         }
@@ -47,18 +47,18 @@ pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
 
 async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     let mut printed: Option<String> = None;
-    let mut told = (0, String::new());
+    let mut last_reported = (0, String::new());
     let path = path(&started.job);
     loop {
         // Retry, because the run continues during a leader election.
-        let answer = with_retries(|| client.get(&path)).await?;
+        let response = with_retries(|| client.get(&path)).await?;
         let details: JobDetails =
-            serde_json::from_value(answer).context("failed to parse the response")?;
+            serde_json::from_value(response).context("failed to parse the response")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
             note!("the run no longer exists");
             return Ok(EXIT_NO_RUN);
         };
-        let ended = run.ended.is_some();
+        let finished = run.ended.is_some();
         // A run that is waiting for a retry still has the output of its last attempt.
         let has_output = run.state != "starting";
         if let Some(task) =
@@ -71,17 +71,17 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
             printed = Some(task);
             continue;
         }
-        if ended {
+        if finished {
             return Ok(exit_code(&run));
         }
         // Compare without digits. Otherwise, every change in the retry countdown or in free
         // resources would print the message again.
-        let news = pending_reason(&run);
-        let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
-        if fact != told && !news.is_empty() {
-            note!("{news}");
+        let reason = pending_reason(&run);
+        let fact = (run.tries, reason.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
+        if fact != last_reported && !reason.is_empty() {
+            note!("{reason}");
         }
-        told = fact;
+        last_reported = fact;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -104,15 +104,15 @@ fn exited_by_itself(run: &RunView) -> bool {
 }
 
 fn exit_code(run: &RunView) -> u8 {
-    let own = run.exit_code.and_then(|code| u8::try_from(code).ok());
+    let task_code = run.exit_code.and_then(|code| u8::try_from(code).ok());
     match run.state.as_str() {
-        "succeeded" | "unreported" => own.unwrap_or(0),
+        "succeeded" | "unreported" => task_code.unwrap_or(0),
         "killed" => EXIT_KILLED,
         _ if exceeded_time_limit(run) => {
             note!("the run exceeded its time limit (maxCompletionTime)");
             EXIT_KILLED
         }
-        _ => match own.filter(|code| *code != 0) {
+        _ => match task_code.filter(|code| *code != 0) {
             Some(code) => {
                 // A plain nonzero exit needs no message besides the command's own output.
                 if !exited_by_itself(run) {

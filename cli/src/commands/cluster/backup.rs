@@ -34,13 +34,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Resu
     let passphrase = if args.unencrypted {
         None
     } else {
-        let Some(given) = passphrase::read(args.passphrase_file.as_deref(), true).await? else {
+        let Some(entered) = passphrase::read(args.passphrase_file.as_deref(), true).await? else {
             bail!(
                 "a backup contains all cluster keys. Provide a passphrase with \
                  --passphrase-file FILE, or use --unencrypted"
             );
         };
-        Some(given)
+        Some(entered)
     };
     let response = client.open(Method::GET, "/v1/bramble/backup", &[], full_body(b"")).await?;
     if !response.status().is_success() {

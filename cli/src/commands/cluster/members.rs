@@ -147,16 +147,16 @@ mod tests {
 
     #[test]
     fn renders_masters_and_removals() {
-        let view = |id: &str, answers| MasterView {
+        let view = |id: &str, reachable| MasterView {
             id: id.into(),
             name: "pi-1".into(),
             standing: "voter".into(),
-            leader: answers,
-            answers,
-            heard_seconds_ago: (!answers).then_some(3),
+            leader: reachable,
+            answers: reachable,
+            heard_seconds_ago: (!reachable).then_some(3),
             lag: Some(0),
             addresses: vec!["10.0.0.1:7443".into()],
-            same_name: if answers { vec![] } else { vec!["other".into()] },
+            same_name: if reachable { vec![] } else { vec!["other".into()] },
         };
         let masters = [view("0123456789abcdef", true), view("fedcba9876543210", false)];
         let text = masters_table(&masters).render() + &duplicate_name_notes(&masters);

@@ -30,7 +30,7 @@ pub struct RunArgs {
 /// Returns whether a file is a Compose file or contains `docker run` commands, based on its
 /// extension or, failing that, its content.
 pub fn is_docker_format(file: &str, content: &str) -> bool {
-    let is_yaml = Path::new(file).extension().is_some_and(|end| end == "yaml" || end == "yml");
+    let is_yaml = Path::new(file).extension().is_some_and(|extension| extension == "yaml" || extension == "yml");
     let first = content.trim_start_matches('\u{feff}').trim_start();
     let is_compose = || first.lines().any(|line| line.trim_end() == "services:");
     is_yaml
@@ -70,16 +70,16 @@ async fn definition(client: &Client, translation: Translation) -> Value {
 }
 
 async fn print_notes(client: &Client, translation: &Translation) {
-    let mut taken = BTreeMap::new();
+    let mut used_ports = BTreeMap::new();
     // If this request fails, the deployment reports the error.
     if let Ok(response) = client.apps().await {
         for app in response.parse().unwrap_or_default().apps {
             let ports = app.service_ports().filter(|port| *port != 0);
-            taken.extend(ports.map(|port| (port, app.id.clone())));
+            used_ports.extend(ports.map(|port| (port, app.id.clone())));
         }
     }
     for note in
-        bramble_compose::port_conflicts(&translation.apps, &taken).iter().chain(&translation.notes)
+        bramble_compose::port_conflicts(&translation.apps, &used_ports).iter().chain(&translation.notes)
     {
         note!("note: {note}");
     }

@@ -36,26 +36,26 @@ pub(crate) async fn translate(
     variable: &dyn Fn(&str) -> Option<String>,
     args: &ProjectArgs,
 ) -> Result<(Value, Translation)> {
-    let named = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
+    let project_name = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
         None => bramble_compose::project_name(content, variable).context("translation failed")?,
-        named => named,
+        project_name => project_name,
     };
     let translate_into = |group: &str| {
         bramble_compose::compose(content, group, variable).context("translation failed")
     };
     // For compatibility, a file in the root directory is deployed under its project name.
-    let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
+    let directory = Some(directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));
-    let named = named.as_deref().map(project_id);
+    let project_name = project_name.as_deref().map(project_id);
     let chosen = args.project_name.as_deref().map(project_id);
     let file = translate_into(&directory)?.apps;
     let cluster = Cluster::read(client).await?;
     let group = match &chosen {
         Some(group) => group.clone(),
-        None => cluster.group_for(&file, named.as_deref(), &directory)?,
+        None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
     };
     // Deploying to the directory's group claims that group for the project named in the file.
-    let project = named.filter(|_| group == directory).unwrap_or_else(|| group.clone());
+    let project = project_name.filter(|_| group == directory).unwrap_or_else(|| group.clone());
     if project != group {
         note!("note: project {project} keeps its group /{group}, which has its data");
     }
@@ -124,13 +124,13 @@ impl Cluster {
         self.with_data.contains(&format!("/{group}/{service}"))
     }
 
-    fn group_for(&self, file: &[Value], named: Option<&str>, directory: &str) -> Result<String> {
+    fn group_for(&self, file: &[Value], project_name: Option<&str>, directory: &str) -> Result<String> {
         let (desired, deployed) = (services(file), self.services_in(directory));
         let same =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
         let is_alike = !deployed.is_empty() && desired == deployed;
         let has_data = |group: &str| desired.keys().any(|service| self.has_data(group, service));
-        let name = named.unwrap_or(directory);
+        let name = project_name.unwrap_or(directory);
         if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
             bail!(
                 "the group /{name} belongs to the project {owner}. Choose another with --project-name"
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_file_is_deployed_to_the_group_of_its_own_project() {
         let photos = "web=immich:1 db=postgres:15";
-        for (owner, deployed, named, file, group) in [
+        for (owner, deployed, project_name, file, group) in [
             (None, photos, Some("photos"), "web=immich:2 db=postgres:15", Some("docker")),
             (None, photos, Some("papers"), "db=postgres", None),
             (None, photos, Some("papers"), "web=paperless db=postgres", None),
@@ -215,8 +215,8 @@ mod tests {
             let with_data = ["/docker/db".to_string()].into();
             let cluster =
                 Cluster { apps: fixture(apps("docker", owner, deployed).into()), with_data };
-            let found = cluster.group_for(&apps("docker", None, file), named, "docker");
-            assert_eq!(found.ok().as_deref(), group, "{owner:?} {deployed}, then {named:?} {file}");
+            let found = cluster.group_for(&apps("docker", None, file), project_name, "docker");
+            assert_eq!(found.ok().as_deref(), group, "{owner:?} {deployed}, then {project_name:?} {file}");
         }
     }
 }

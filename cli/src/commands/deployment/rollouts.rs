@@ -55,8 +55,8 @@ pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a 
 /// Refuses to promote an app that is not awaiting promotion, even if another app in its deployment
 /// is.
 fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
-    let named = |app: &&RolloutView| app.app.trim_matches('/') == name.trim_matches('/');
-    match deployment.apps.iter().find(named) {
+    let matches_name = |app: &&RolloutView| app.app.trim_matches('/') == name.trim_matches('/');
+    match deployment.apps.iter().find(matches_name) {
         Some(app) if !app.phase.ends_with("-waiting") => {
             bail!("{} is not waiting for promotion: its phase is {}", app.app, app.phase)
         }
@@ -71,9 +71,9 @@ mod tests {
     use bramble_protocol::native::InstanceSetView;
 
     fn view(id: &str, app: &str, phase: &str) -> DeploymentView {
-        let set = |wanted, ready| InstanceSetView {
+        let set = |desired, ready| InstanceSetView {
             version: None,
-            wanted,
+            wanted: desired,
             instances: 9,
             ready,
             live: true,
@@ -114,8 +114,8 @@ mod tests {
             ("pending", "d", true),
             ("green-waiting", "/a/", true),
         ] {
-            let known = view("d", "/a", phase);
-            assert_eq!(can_be_promoted(&known, name).is_ok(), allowed, "{phase} {name}");
+            let deployment = view("d", "/a", phase);
+            assert_eq!(can_be_promoted(&deployment, name).is_ok(), allowed, "{phase} {name}");
         }
     }
 

@@ -89,17 +89,17 @@ fn apps(
         let earlier =
             previous.iter().find(|entry| entry.id == node.id).map(|entry| &entry.measured);
         for task in &node.measured.tasks {
-            let known = earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
+            let earlier_task = earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
             // A task that started after the previous sample used all its CPU time since then.
-            row.cpus += busy(known.map_or(0, |known| known.busy_ms), task.busy_ms, seconds);
+            row.cpus += busy(earlier_task.map_or(0, |earlier_task| earlier_task.busy_ms), task.busy_ms, seconds);
         }
         for (app, traffic) in &node.measured.traffic {
-            let Some(known) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
+            let Some(earlier_task) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
             let rate = |count: fn(&AppTraffic) -> u64| {
-                count(traffic).saturating_sub(count(known)) as f64 / seconds
+                count(traffic).saturating_sub(count(earlier_task)) as f64 / seconds
             };
             let row = rows.entry(app.to_string()).or_default();
             row.requests += rate(|entry| entry.requests);

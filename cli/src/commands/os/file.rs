@@ -35,21 +35,21 @@ impl UpdateFile {
     /// # Errors
     /// The file cannot be read, is not an update file, or is incomplete.
     pub async fn open(path: &Path) -> Result<Self> {
-        let shown = path.display();
+        let display_path = path.display();
         let mut file =
-            tokio::fs::File::open(path).await.with_context(|| format!("failed to open {shown}"))?;
-        let bytes = file.metadata().await.with_context(|| format!("failed to read {shown}"))?.len();
+            tokio::fs::File::open(path).await.with_context(|| format!("failed to open {display_path}"))?;
+        let bytes = file.metadata().await.with_context(|| format!("failed to read {display_path}"))?.len();
         let mut head = Vec::new();
         let read = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
-        read.with_context(|| format!("failed to read {shown}"))?;
+        read.with_context(|| format!("failed to read {display_path}"))?;
         let Some(head) = parse(&head) else {
             bail!(
-                "{shown} is not an update file. Use the .update file that `bramble-image \
+                "{display_path} is not an update file. Use the .update file that `bramble-image \
                  build` writes next to the image"
             );
         };
         if bytes != HEADER_BYTES as u64 + head.length {
-            bail!("{shown} is incomplete: its size ({bytes} bytes) does not match its header");
+            bail!("{display_path} is incomplete: its size ({bytes} bytes) does not match its header");
         }
         Ok(Self { path: path.into(), version: head.version, board: head.board, bytes })
     }
@@ -69,7 +69,7 @@ pub fn lock_file(path: &Path) -> Result<Option<Flock<File>>> {
             path.display()
         ),
         // The file system does not support locks.
-        held => Ok(held.ok()),
+        result => Ok(result.ok()),
     }
 }
 
@@ -86,10 +86,10 @@ mod tests {
     #[test]
     fn one_update_at_a_time_uses_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let held = lock_file(file.path()).unwrap();
-        assert!(held.is_some());
+        let lock = lock_file(file.path()).unwrap();
+        assert!(lock.is_some());
         assert!(lock_file(file.path()).unwrap_err().to_string().contains("already running"));
-        drop(held);
+        drop(lock);
         assert!(lock_file(file.path()).is_ok());
     }
 

@@ -82,17 +82,17 @@ mod tests {
 
     #[test]
     fn restart_waits_for_unreachable_masters() {
-        let (here, gone) = (Some(1), Some(60));
+        let (reachable, unreachable) = (Some(1), Some(60));
         type Row<'a> = (&'a [Option<u64>], &'a str, Option<&'a str>);
         let rows: [Row; 7] = [
             (&[None], "a", None),
-            (&[None, here], "b", None),
-            (&[None, here, here], "b", None),
-            (&[None, here, gone], "b", Some("rm-node c")),
+            (&[None, reachable], "b", None),
+            (&[None, reachable, reachable], "b", None),
+            (&[None, reachable, unreachable], "b", Some("rm-node c")),
             // The node is not a voter, or is itself the unreachable master.
-            (&[None, here, gone], "agent", None),
-            (&[None, here, None], "c", None),
-            (&[None, here, here, here, gone], "b", None),
+            (&[None, reachable, unreachable], "agent", None),
+            (&[None, reachable, None], "c", None),
+            (&[None, reachable, reachable, reachable, unreachable], "b", None),
         ];
         for (last_seen, host, expected) in rows {
             let masters: Vec<_> = ["a", "b", "c", "d", "e"]

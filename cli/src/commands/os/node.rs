@@ -242,10 +242,10 @@ impl NodeUpdate<'_> {
     /// Returns whether the node wrote the complete image even though the upload was interrupted. A
     /// node that has not started writing by now never will.
     async fn was_written(&self) -> bool {
-        let end = Instant::now() + WRITE_TIMEOUT;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
         let mut response_deadline = Instant::now() + RETRY_TIMEOUT;
         let mut observed = false;
-        while Instant::now() < end.min(response_deadline) {
+        while Instant::now() < deadline.min(response_deadline) {
             let view: Option<OsView> = poll(self.client.os_image(&self.id)).await;
             match view.and_then(|view| view.slots) {
                 Some(slots) if slots.writing => {

@@ -116,9 +116,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
         print_json(&json!({ "updated": report.updated, "left": report.skipped }))?;
     }
     // Fail if a named node was skipped or no node runs the new image.
-    let named = !args.nodes.is_empty() && !report.skipped.is_empty();
+    let skipped_requested = !args.nodes.is_empty() && !report.skipped.is_empty();
     let none = report.updated.is_empty() && report.current.is_empty();
-    Ok(if named || none { EXIT_REFUSED } else { 0 })
+    Ok(if skipped_requested || none { EXIT_REFUSED } else { 0 })
 }
 
 impl Report {

@@ -212,8 +212,8 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
 }
 
 fn is_forbidden(error: &anyhow::Error) -> bool {
-    let refused = error.downcast_ref::<ClientError>().and_then(ClientError::status);
-    refused == Some(StatusCode::FORBIDDEN)
+    let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
+    status == Some(StatusCode::FORBIDDEN)
 }
 
 #[cfg(test)]

@@ -119,17 +119,17 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     for source in first {
         reading.spawn(copy(client.clone(), args.clone(), source));
     }
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
+    let mut polls = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
-            ended = reading.join_next() => {
+            result = reading.join_next() => {
                 // All logs have been read, or standard output is closed.
-                let Some(ended) = ended else { return Ok(0) };
-                if !ended.context("failed to read a log")?? {
+                let Some(result) = result else { return Ok(0) };
+                if !result.context("failed to read a log")?? {
                     return Ok(0);
                 }
             }
-            _ = looks.tick(), if args.follow && !known.is_empty() => {
+            _ = polls.tick(), if args.follow && !known.is_empty() => {
                 let now = tasks(client, &args.task).await;
                 let new: Vec<String> = now.into_iter().filter(|id| known.insert(id.clone())).collect();
                 for source in new.iter().flat_map(|task| sources(&args, task, several)) {
@@ -193,7 +193,7 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     let mut body = open(&client, &first).await?;
     let mut lines = LinePrefixer::new(source.prefix);
     // Bytes printed so far, and bytes to skip after a reconnect.
-    let (mut printed, mut known) = (0, 0);
+    let (mut printed, mut skip_bytes) = (0, 0);
     while let Some(frame) = body.frame().await {
         let data = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
@@ -204,12 +204,12 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
                     note!("log stream of {} interrupted; some lines may be missing", source.task);
                 }
                 body = with_retries(|| open(&client, &later)).await?;
-                known = if args.tail.is_some() { 0 } else { printed };
+                skip_bytes = if args.tail.is_some() { 0 } else { printed };
                 continue;
             }
         };
-        let new = data.slice(known.min(data.len())..);
-        known -= data.len() - new.len();
+        let new = data.slice(skip_bytes.min(data.len())..);
+        skip_bytes -= data.len() - new.len();
         printed += new.len();
         // Stop when the reader exits, as in `bramble logs | head`.
         if !write_to(source.to, &lines.push(&new))? {
@@ -220,11 +220,11 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
 }
 
 async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {
-    let answer = client.open(Method::GET, path, &[], full_body(&[])).await?;
-    if !answer.status().is_success() {
-        return Err(response_error(answer).await);
+    let response = client.open(Method::GET, path, &[], full_body(&[])).await?;
+    if !response.status().is_success() {
+        return Err(response_error(response).await);
     }
-    Ok(answer.into_body())
+    Ok(response.into_body())
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
             stale::warn(&format!("containers of pods are not shown: {error}"));
             Vec::new()
         }
-        known => known?,
+        result => result?,
     };
     for container in containers {
         let up = since(&container.since);

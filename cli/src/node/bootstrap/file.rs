@@ -18,34 +18,34 @@ const USED_MARK: &str = "founding-used";
 /// The file is invalid or conflicts with other settings.
 pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<BootstrapFile>> {
     let Some(path) = &config.founding else { return Ok(None) };
-    let shown = path.display();
+    let display_path = path.display();
     let file = match BootstrapFile::read(path) {
         Ok(file) => file,
         Err(error) if is_missing(&error) && config.token.is_some() => {
-            tracing::info!(file = %shown, "bootstrap file not found, joining with the token");
+            tracing::info!(file = %display_path, "bootstrap file not found, joining with the token");
             return Ok(None);
         }
         Err(error) if is_missing(&error) => bail!(
-            "bootstrap file {shown} not found; it is deleted after use. If the cluster \
+            "bootstrap file {display_path} not found; it is deleted after use. If the cluster \
              exists, use --token with the output of `bramble token`. If the disk of its only \
              node was lost, use a copy of the file or create a new one with `bramble cluster \
              new`"
         ),
         Err(BootstrapFileError::Read { source, .. }) if is_forbidden(&source) => bail!(
-            "cannot read bootstrap file {shown}: permission denied. Run bramble as root or \
+            "cannot read bootstrap file {display_path}: permission denied. Run bramble as root or \
              chown the file"
         ),
         Err(error) => return Err(error.into()),
     };
     if role == NodeRole::Agent {
         bail!(
-            "an agent cannot bootstrap a cluster. Pass {shown} to `bramble up` or `bramble \
+            "an agent cannot bootstrap a cluster. Pass {display_path} to `bramble up` or `bramble \
              master`, and start this node with --token"
         );
     }
     if config.token.as_ref().is_some_and(|token| *token != file.token) {
         bail!(
-            "the token does not match bootstrap file {shown} (cluster \"{}\"). Use only one \
+            "the token does not match bootstrap file {display_path} (cluster \"{}\"). Use only one \
              of them; the token is enough to join an existing cluster",
             file.name
         );
@@ -65,7 +65,7 @@ fn is_forbidden(source: &io::Error) -> bool {
 /// used. The file is harmless on this node, because a member never bootstraps.
 pub fn consume(config: &NodeConfig, cluster_id: &str) {
     let Some(path) = &config.founding else { return };
-    let shown = path.display();
+    let display_path = path.display();
     let file = match BootstrapFile::read(path) {
         Ok(file) => file,
         Err(error) if is_missing(&error) => return,
@@ -76,7 +76,7 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
         }
     };
     if file.cluster_id != cluster_id {
-        tracing::warn!(file = %shown, cluster = %file.cluster_id, own = cluster_id,
+        tracing::warn!(file = %display_path, cluster = %file.cluster_id, own = cluster_id,
             "bootstrap file belongs to another cluster, not deleting it");
         return;
     }
@@ -84,16 +84,16 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
     match remove(path) {
         Ok(()) => {
             let _ = std::fs::remove_file(&mark);
-            tracing::info!(file = %shown, "deleted used bootstrap file");
+            tracing::info!(file = %display_path, "deleted used bootstrap file");
         }
         Err(error) if mark.exists() => {
-            tracing::debug!(file = %shown, %error, "used bootstrap file still exists");
+            tracing::debug!(file = %display_path, %error, "used bootstrap file still exists");
         }
         Err(error) => {
             // If the marker cannot be written, the only effect is a repeated warning at the next
             // start.
-            let _ = std::fs::write(&mark, format!("{shown} has founded cluster {cluster_id}\n"));
-            tracing::warn!(file = %shown, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
+            let _ = std::fs::write(&mark, format!("{display_path} has founded cluster {cluster_id}\n"));
+            tracing::warn!(file = %display_path, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
                  manually: another node could use it to create a second cluster");
         }
     }

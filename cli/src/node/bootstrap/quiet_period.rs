@@ -44,8 +44,8 @@ struct QuietPeriod {
 impl QuietPeriod {
     /// Returns whether the quiet period has elapsed. `rounds` is the total number of completed
     /// probe rounds. Any observation other than `Nobody` restarts the period.
-    fn has_elapsed(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
-        if heard != Observation::Nobody {
+    fn has_elapsed(&mut self, observation: Observation, now: Instant, rounds: u64) -> bool {
+        if observation != Observation::Nobody {
             self.since = None;
             return false;
         }
@@ -57,29 +57,29 @@ impl QuietPeriod {
 /// Resolves after the quiet period. Returns this node's candidacy if mDNS is available.
 pub async fn wait_until_quiet(
     finder: &PeerFinder,
-    own: &BootstrapCandidate,
+    candidate: &BootstrapCandidate,
     port: u16,
 ) -> Option<AnnouncementGuard> {
-    let (mut standing, mut candidates) = announce_candidacy(finder, own, port).await;
+    let (mut candidacy, mut candidates) = announce_candidacy(finder, candidate, port).await;
     let (mut silence, mut report) = (QuietPeriod::default(), WaitLogger::default());
     let mut doubted = Instant::now();
     loop {
         let now = Instant::now();
-        let heard = observe(finder, own, standing.is_some(), candidates.as_ref());
-        report.log(heard, now, finder);
-        if heard == Observation::Cluster {
+        let observation = observe(finder, candidate, candidacy.is_some(), candidates.as_ref());
+        report.log(observation, now, finder);
+        if observation == Observation::Cluster {
             // The other node may have abandoned its bootstrap and be a candidate again. Withdraw,
             // or each node would wait for the other.
-            standing = None;
+            candidacy = None;
         }
-        if silence.has_elapsed(heard, now, finder.probe_results().rounds) {
-            return standing;
+        if silence.has_elapsed(observation, now, finder.probe_results().rounds) {
+            return candidacy;
         }
         let Some(candidates) = &mut candidates else {
             tokio::time::sleep(TICK).await;
             continue;
         };
-        if heard == Observation::Rival && now.duration_since(doubted) >= RECHECK_INTERVAL {
+        if observation == Observation::Rival && now.duration_since(doubted) >= RECHECK_INTERVAL {
             doubted = now;
             candidates.verify().await;
         }
@@ -90,12 +90,12 @@ pub async fn wait_until_quiet(
 /// Announces this node as a bootstrap candidate and starts browsing for other candidates.
 async fn announce_candidacy(
     finder: &PeerFinder,
-    own: &BootstrapCandidate,
+    candidate: &BootstrapCandidate,
     port: u16,
 ) -> (Option<AnnouncementGuard>, Option<BootstrapCandidates>) {
     let Some(discovery) = finder.discovery() else { return (None, None) };
-    let standing = match discovery.announce_candidacy(own, port).await {
-        Ok(standing) => Some(standing),
+    let candidacy = match discovery.announce_candidacy(candidate, port).await {
+        Ok(candidacy) => Some(candidacy),
         Err(error) => {
             tracing::warn!(%error, "failed to announce bootstrap candidacy");
             None
@@ -108,28 +108,28 @@ async fn announce_candidacy(
             None
         }
     };
-    (standing, candidates)
+    (candidacy, candidates)
 }
 
 fn observe(
     finder: &PeerFinder,
-    own: &BootstrapCandidate,
+    local: &BootstrapCandidate,
     stands: bool,
     candidates: Option<&BootstrapCandidates>,
 ) -> Observation {
-    let is_other = |id| id != own.node_id;
+    let is_other = |id| id != local.node_id;
     let network = Network::now();
-    let said =
+    let announced =
         finder.discovery().is_some_and(|discovery| discovery.announced_at().borrow().is_some());
     if finder.probe_results().found_cluster
         || finder.directory().observations().into_iter().any(|s| is_other(s.node_id))
     {
         Observation::Cluster
-    } else if candidates.is_some_and(|candidates| candidates.ahead_of(own).is_some()) {
+    } else if candidates.is_some_and(|candidates| candidates.ahead_of(local).is_some()) {
         Observation::Rival
     } else if !network.connected {
         Observation::NoNetwork
-    } else if stands && network.multicast && !said {
+    } else if stands && network.multicast && !announced {
         Observation::NotAnnounced
     } else {
         Observation::Nobody
@@ -150,16 +150,16 @@ impl Network {
         let mut network = Network::default();
         // If the kernel query fails, treat the host as disconnected.
         let Ok(addresses) = getifaddrs() else { return network };
-        for one in addresses {
+        for interface in addresses {
             let up = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING;
-            let family = one.address.as_ref().and_then(SockaddrLike::family);
+            let family = interface.address.as_ref().and_then(SockaddrLike::family);
             let is_ip = matches!(family, Some(AddressFamily::Inet | AddressFamily::Inet6));
-            let leads_out = one.flags.contains(up)
-                && !one.flags.contains(InterfaceFlags::IFF_LOOPBACK)
-                && !is_container_link(&one.interface_name);
+            let leads_out = interface.flags.contains(up)
+                && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK)
+                && !is_container_link(&interface.interface_name);
             if is_ip && leads_out {
                 network.connected = true;
-                network.multicast |= one.flags.contains(InterfaceFlags::IFF_MULTICAST);
+                network.multicast |= interface.flags.contains(InterfaceFlags::IFF_MULTICAST);
             }
         }
         network
@@ -173,9 +173,9 @@ struct WaitLogger {
 }
 
 impl WaitLogger {
-    fn log(&mut self, heard: Observation, now: Instant, finder: &PeerFinder) {
+    fn log(&mut self, observation: Observation, now: Instant, finder: &PeerFinder) {
         let again = match self.last_logged {
-            Some((last, at)) if last == heard => {
+            Some((last, at)) if last == observation => {
                 if now.duration_since(at) < LOG_INTERVAL {
                     return;
                 }
@@ -183,8 +183,8 @@ impl WaitLogger {
             }
             _ => false,
         };
-        self.last_logged = Some((heard, now));
-        match heard {
+        self.last_logged = Some((observation, now));
+        match observation {
             Observation::NoNetwork => tracing::warn!(
                 "no network; waiting to check for an existing cluster before bootstrapping. \
                  For a single-node cluster, start without --founding"
@@ -244,9 +244,9 @@ mod tests {
             (104, Nobody, 95, true),
         ];
         let (mut silence, start) = (QuietPeriod::default(), Instant::now());
-        for (at, heard, rounds, founds) in all {
+        for (at, observation, rounds, founds) in all {
             let now = start + Duration::from_secs(*at);
-            assert_eq!(silence.has_elapsed(*heard, now, *rounds), *founds, "at {at}: {heard:?}");
+            assert_eq!(silence.has_elapsed(*observation, now, *rounds), *founds, "at {at}: {observation:?}");
         }
     }
 

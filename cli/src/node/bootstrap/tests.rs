@@ -16,10 +16,10 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let directory = tempfile::tempdir().expect("a directory");
-        let made = BootstrapFile::generate("home").expect("mints");
+        let bootstrap = BootstrapFile::generate("home").expect("mints");
         let path = directory.path().join("f");
-        std::fs::write(path, made.render().expose()).expect("writes");
-        Fixture { directory, made }
+        std::fs::write(path, bootstrap.render().expose()).expect("writes");
+        Fixture { directory, made: bootstrap }
     }
 
     fn data(&self) -> std::path::PathBuf {
@@ -54,18 +54,18 @@ impl Fixture {
     }
 }
 
-fn bootstrap_state(founder: Option<Bootstrapper>, place: &Fixture) -> Option<(bool, bool)> {
-    let founder = founder?;
-    assert!(founder.token == place.made.token);
-    assert_eq!(founder.cluster_id().as_deref(), Some(place.made.cluster_id.as_str()));
-    Some((founder.can_bootstrap, founder.bootstrapped))
+fn bootstrap_state(bootstrapper: Option<Bootstrapper>, fixture: &Fixture) -> Option<(bool, bool)> {
+    let bootstrapper = bootstrapper?;
+    assert!(bootstrapper.token == fixture.made.token);
+    assert_eq!(bootstrapper.cluster_id().as_deref(), Some(fixture.made.cluster_id.as_str()));
+    Some((bootstrapper.can_bootstrap, bootstrapper.bootstrapped))
 }
 
 #[test]
 fn a_fresh_node_prepares_a_bootstrap_only_with_a_file() {
-    let place = Fixture::new();
-    assert!(place.prepared(false).is_none());
-    assert_eq!(bootstrap_state(place.prepared(true), &place), Some((true, false)));
+    let fixture = Fixture::new();
+    assert!(fixture.prepared(false).is_none());
+    assert_eq!(bootstrap_state(fixture.prepared(true), &fixture), Some((true, false)));
 }
 
 /// After a power cut at any point, the node resumes either the bootstrap or the join, whichever was
@@ -73,67 +73,67 @@ fn a_fresh_node_prepares_a_bootstrap_only_with_a_file() {
 #[test]
 fn an_interrupted_bootstrap_resumes() {
     // Interrupted between writing the marker and writing the CA.
-    let place = Fixture::new();
-    place.begin();
-    place.remove("master/ca.key");
-    assert_eq!(bootstrap_state(place.prepared(true), &place), Some((true, false)));
-    let founder = place.prepared(false).expect("it knows the token");
-    assert!(!founder.can_bootstrap && founder.token == place.made.token);
+    let fixture = Fixture::new();
+    fixture.begin();
+    fixture.remove("master/ca.key");
+    assert_eq!(bootstrap_state(fixture.prepared(true), &fixture), Some((true, false)));
+    let bootstrapper = fixture.prepared(false).expect("it knows the token");
+    assert!(!bootstrapper.can_bootstrap && bootstrapper.token == fixture.made.token);
     // Interrupted before the certificate was written. The bootstrap file is no longer needed,
     // because its content is in the data directory.
-    let place = Fixture::new();
-    place.begin();
+    let fixture = Fixture::new();
+    fixture.begin();
     for with_file in [true, false] {
-        assert_eq!(bootstrap_state(place.prepared(with_file), &place), Some((true, false)));
+        assert_eq!(bootstrap_state(fixture.prepared(with_file), &fixture), Some((true, false)));
     }
     // The cluster is bootstrapped, but perhaps no other node has noticed.
-    Keys::load_or_create(&place.data(), NodeRole::Full).expect("founds");
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds");
     for with_file in [true, false] {
-        assert_eq!(bootstrap_state(place.prepared(with_file), &place), Some((true, true)));
+        assert_eq!(bootstrap_state(fixture.prepared(with_file), &fixture), Some((true, true)));
     }
-    let refused = prepare(&place.config(false), NodeRole::Agent).err().expect("refused");
-    assert!(refused.to_string().contains("bramble up"), "{refused}");
+    let error = prepare(&fixture.config(false), NodeRole::Agent).err().expect("refused");
+    assert!(error.to_string().contains("bramble up"), "{error}");
     // Another node has joined.
-    Provisional::of(&place.data()).finalize().expect("settles");
+    Provisional::of(&fixture.data()).finalize().expect("settles");
     for with_file in [true, false] {
-        assert!(place.prepared(with_file).is_none());
+        assert!(fixture.prepared(with_file).is_none());
     }
 }
 
 #[test]
 fn abandoning_a_bootstrap_resumes_after_an_interruption() {
-    let place = Fixture::new();
-    place.begin();
-    Keys::load_or_create(&place.data(), NodeRole::Full).expect("founds");
+    let fixture = Fixture::new();
+    fixture.begin();
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds");
     // Interrupted before the new certificate was written: the node must join instead of using its
     // own CA.
-    place.remove("master/ca.key");
-    assert_eq!(bootstrap_state(place.prepared(false), &place), Some((false, false)));
+    fixture.remove("master/ca.key");
+    assert_eq!(bootstrap_state(fixture.prepared(false), &fixture), Some((false, false)));
     // Interrupted before the marker was removed: the node has joined.
-    place.remove("master/join-token");
-    assert!(place.prepared(false).is_none());
-    assert!(!place.data().join("master/provisional").exists());
+    fixture.remove("master/join-token");
+    assert!(fixture.prepared(false).is_none());
+    assert!(!fixture.data().join("master/provisional").exists());
 }
 
 #[test]
 fn keys_of_another_bootstrap_are_not_overwritten() {
-    let place = Fixture::new();
-    Keys::load_or_create(&place.data(), NodeRole::Full).expect("founds without a file");
-    place.remove("identity/node.crt");
-    let refused = prepare(&place.config(true), NodeRole::Full).err().expect("refused");
-    assert!(refused.to_string().contains("Omit --founding"), "{refused}");
+    let fixture = Fixture::new();
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds without a file");
+    fixture.remove("identity/node.crt");
+    let error = prepare(&fixture.config(true), NodeRole::Full).err().expect("refused");
+    assert!(error.to_string().contains("Omit --founding"), "{error}");
 }
 
 #[test]
 fn a_used_file_is_removed_and_a_foreign_one_is_not() {
-    let place = Fixture::new();
-    let (config, path) = (place.config(true), place.directory.path().join("f"));
-    std::fs::create_dir_all(place.data()).expect("a directory");
+    let fixture = Fixture::new();
+    let (config, path) = (fixture.config(true), fixture.directory.path().join("f"));
+    std::fs::create_dir_all(fixture.data()).expect("a directory");
     consume(&config, "another-cluster");
     assert!(path.exists());
-    consume(&config, &place.made.cluster_id);
-    assert!(!path.exists() && !has(&place.data(), "founding-used"));
-    consume(&config, &place.made.cluster_id);
+    consume(&config, &fixture.made.cluster_id);
+    assert!(!path.exists() && !has(&fixture.data(), "founding-used"));
+    consume(&config, &fixture.made.cluster_id);
 }
 
 fn has(directory: &Path, name: &str) -> bool {

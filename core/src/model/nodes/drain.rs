@@ -32,8 +32,8 @@ impl State {
     pub fn ineligible_agents(&self, app_id: &AppId) -> BTreeMap<AgentId, Ineligibility> {
         // Skip the task scan in the common case that nothing is being rebalanced.
         let some = self.rebalanced_at > Time(0);
-        let own = self.instances_of(app_id).filter(|_| some).filter_map(|i| i.task.as_ref());
-        let leaving = own.filter(|task| task.rebalanced.is_some());
+        let tasks = self.instances_of(app_id).filter(|_| some).filter_map(|i| i.task.as_ref());
+        let leaving = tasks.filter(|task| task.rebalanced.is_some());
         let leaving = leaving.map(|task| (task.agent_id.clone(), Ineligibility::Leaving));
         let draining = self.draining.keys().map(|id| (id.clone(), Ineligibility::Draining));
         leaving.chain(draining).collect()
@@ -48,7 +48,7 @@ impl State {
 
     /// Returns the misplaced tasks with goal `Running`, with their apps.
     pub(crate) fn misplaced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
-        let wanted = self.instances.values().filter(|i| i.goal == Goal::Running);
-        wanted.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))
+        let desired = self.instances.values().filter(|i| i.goal == Goal::Running);
+        desired.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))
     }
 }

@@ -49,10 +49,10 @@ pub struct Offer {
 
 impl Offer {
     /// Marks devices as held by a task, or as free.
-    pub fn mark_devices(&mut self, held: &[HeldDevice], taken: bool) {
+    pub fn mark_devices(&mut self, allocated: &[HeldDevice], in_use: bool) {
         for device in self.devices.iter_mut().filter(|device| !device.shared) {
-            if held.iter().any(|held| held.key == device.key) {
-                device.taken = taken;
+            if allocated.iter().any(|allocated| allocated.key == device.key) {
+                device.taken = in_use;
             }
         }
     }

@@ -18,8 +18,8 @@ impl State {
     /// introduced.
     pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetShare> {
         let number = *self.subnets.get(agent_id)?;
-        let given = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
-        Some(SubnetShare { number, given })
+        let allocated = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
+        Some(SubnetShare { number, given: allocated })
     }
 
     /// Allocates the lowest free subnet to an agent, unless it already has one.
@@ -27,8 +27,8 @@ impl State {
         if self.subnets.contains_key(agent_id) {
             return;
         }
-        let taken: BTreeSet<u16> = self.subnets.values().copied().collect();
-        if let Some(free) = (0..u16::MAX).find(|number| !taken.contains(number)) {
+        let used: BTreeSet<u16> = self.subnets.values().copied().collect();
+        if let Some(free) = (0..u16::MAX).find(|number| !used.contains(number)) {
             self.subnets.insert(agent_id.clone(), free);
         }
     }

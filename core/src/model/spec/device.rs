@@ -106,8 +106,8 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
         None => (text, None),
     };
     let (kind, name) = id.split_once(':').unwrap_or((id, ""));
-    let plain = |text: &str| !text.is_empty() && text.chars().all(|c| !c.is_whitespace());
-    if !DEVICE_KINDS.contains(&kind) || !plain(name) || id.len() > ID_BYTES_MAX {
+    let is_token = |text: &str| !text.is_empty() && text.chars().all(|c| !c.is_whitespace());
+    if !DEVICE_KINDS.contains(&kind) || !is_token(name) || id.len() > ID_BYTES_MAX {
         return Err(format!(
             "'{id}' is not a valid device id. Use usb:VENDOR:PRODUCT (usb:10c4:ea60), \
              usb:VENDOR:PRODUCT:SERIAL, serial:SERIAL, serial:ttyAMA0, i2c:1 or gpio:0"
@@ -121,7 +121,7 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
     }
     let good_path = |path: &str| {
         let rest = path.strip_prefix("/dev/").unwrap_or_default();
-        plain(rest) && rest.split('/').all(|part| !["", ".", ".."].contains(&part))
+        is_token(rest) && rest.split('/').all(|part| !["", ".", ".."].contains(&part))
     };
     if let Some(path) = path.filter(|path| !good_path(path)) {
         return Err(format!("'{path}': the device path in the task must be under /dev/"));
@@ -197,17 +197,17 @@ mod tests {
             (long.as_str(), "is not a valid device id"),
         ];
         for (text, part) in rows {
-            let said = device_requests(text).expect_err(text);
-            assert!(said.contains(part), "{text}: {said}");
+            let error = device_requests(text).expect_err(text);
+            assert!(error.contains(part), "{text}: {error}");
         }
     }
 
     #[test]
     fn only_shared_devices_are_held_twice() {
-        let held = |key: &str, shared| HeldDevice { key: key.into(), shared };
-        assert!(held("a", false).excludes(&held("a", false)));
-        assert!(held("a", true).excludes(&held("a", false)));
-        assert!(!held("a", true).excludes(&held("a", true)));
-        assert!(!held("a", false).excludes(&held("b", false)));
+        let device = |key: &str, shared| HeldDevice { key: key.into(), shared };
+        assert!(device("a", false).excludes(&device("a", false)));
+        assert!(device("a", true).excludes(&device("a", false)));
+        assert!(!device("a", true).excludes(&device("a", true)));
+        assert!(!device("a", false).excludes(&device("b", false)));
     }
 }

@@ -55,14 +55,14 @@ impl App {
             });
             let docker = container.docker.as_ref();
             // Invalid parameters are rejected elsewhere.
-            let given = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
-            let given = given.unwrap_or_default();
-            files |= !given.volumes.is_empty() || !given.devices.is_empty();
+            let parameters = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
+            let parameters = parameters.unwrap_or_default();
+            files |= !parameters.volumes.is_empty() || !parameters.devices.is_empty();
             let more = |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
             let privileged = docker.is_some_and(|docker| docker.privileged)
-                || given.privileged
-                || given.unconfined
-                || given.cap_add.iter().any(more);
+                || parameters.privileged
+                || parameters.unconfined
+                || parameters.cap_add.iter().any(more);
             if privileged {
                 needs.insert(Permission::Privileged);
             }

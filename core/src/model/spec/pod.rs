@@ -156,8 +156,8 @@ impl PodCommand {
     pub fn as_line(&self) -> String {
         match self {
             PodCommand::Shell(line) => line.clone(),
-            PodCommand::Argv(words) => {
-                words.iter().map(|w| quoted(w)).collect::<Vec<_>>().join(" ")
+            PodCommand::Argv(args) => {
+                args.iter().map(|w| quoted(w)).collect::<Vec<_>>().join(" ")
             }
         }
     }
@@ -172,14 +172,14 @@ impl PodExec {
             PodCommand::Argv(_) if self.override_entrypoint == Some(true) => {
                 TaskCommand::Shell(format!("exec {}", self.command.as_line()))
             }
-            PodCommand::Argv(words) => TaskCommand::Args(words.clone()),
+            PodCommand::Argv(args) => TaskCommand::Args(args.clone()),
         }
     }
 }
 
 /// Quotes a word for the shell.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
+fn quoted(arg: &str) -> String {
+    format!("'{}'", arg.replace('\'', r"'\''"))
 }
 
 impl Pod {
@@ -228,15 +228,15 @@ mod tests {
 
     #[test]
     fn pod_commands_convert_to_task_commands() {
-        let argv = |words: &[&str]| PodCommand::Argv(words.iter().map(|w| w.to_string()).collect());
+        let argv = |args: &[&str]| PodCommand::Argv(args.iter().map(|w| w.to_string()).collect());
         let rows = [
             (PodCommand::Shell("a b".into()), None, TaskCommand::Shell("a b".into())),
             (argv(&["a", "b c"]), None, TaskCommand::Args(vec!["a".into(), "b c".into()])),
             (argv(&["a", "it's"]), Some(true), TaskCommand::Shell(r"exec 'a' 'it'\''s'".into())),
             (argv(&["a"]), Some(false), TaskCommand::Args(vec!["a".into()])),
         ];
-        for (command, override_entrypoint, told) in rows {
-            assert_eq!(PodExec { command, override_entrypoint }.task_command(), told);
+        for (command, override_entrypoint, expected) in rows {
+            assert_eq!(PodExec { command, override_entrypoint }.task_command(), expected);
         }
     }
 }

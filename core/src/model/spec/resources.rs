@@ -74,16 +74,16 @@ impl PortRange {
     }
 }
 
-/// Removes ports from ranges, splitting the ranges where needed. `taken` need not be sorted.
-pub fn without_ports(ranges: &[PortRange], taken: &[u16]) -> Vec<PortRange> {
-    let mut taken: Vec<u16> = taken.to_vec();
-    taken.sort_unstable();
-    taken.dedup();
+/// Removes ports from ranges, splitting the ranges where needed. `used` need not be sorted.
+pub fn without_ports(ranges: &[PortRange], used: &[u16]) -> Vec<PortRange> {
+    let mut used: Vec<u16> = used.to_vec();
+    used.sort_unstable();
+    used.dedup();
     let mut out = Vec::new();
     for range in ranges {
         let mut begin = u32::from(range.begin);
         let end = u32::from(range.end);
-        for &port in taken.iter().filter(|p| range.contains(**p)) {
+        for &port in used.iter().filter(|p| range.contains(**p)) {
             let port = u32::from(port);
             if port > begin {
                 out.push(PortRange { begin: begin as u16, end: (port - 1) as u16 });

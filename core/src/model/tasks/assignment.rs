@@ -86,7 +86,7 @@ impl TaskSpec {
 
     /// Whether both tasks mount the same persistent volume.
     pub fn shares_volume_with(&self, other: &TaskSpec) -> bool {
-        self.volume_ids().any(|own| other.volume_ids().any(|id| id == own))
+        self.volume_ids().any(|volume_id| other.volume_ids().any(|id| id == volume_id))
     }
 
     /// Lets the task and its containers run without a lease.

@@ -74,15 +74,15 @@ impl AppRecord {
     }
 
     /// Records the exit of a task that should have kept running.
-    pub(crate) fn record_exit(&mut self, end: TaskExit) {
-        if end.state != TaskState::Finished {
-            let failures = self.failures.entry(end.agent_id.clone()).or_default();
+    pub(crate) fn record_exit(&mut self, exit: TaskExit) {
+        if exit.state != TaskState::Finished {
+            let failures = self.failures.entry(exit.agent_id.clone()).or_default();
             let ran_well =
-                end.started_at.is_some_and(|at| end.at.since_ms(at) >= STABLE_RUNTIME_MS);
+                exit.started_at.is_some_and(|at| exit.at.since_ms(at) >= STABLE_RUNTIME_MS);
             let before = if ran_well { 0 } else { failures.count };
-            *failures = Failures { count: before.saturating_add(1), last: end.at };
+            *failures = Failures { count: before.saturating_add(1), last: exit.at };
         }
-        self.ends.push(end);
+        self.ends.push(exit);
         let surplus = self.ends.len().saturating_sub(EXITS_MAX as usize);
         self.ends.drain(..surplus);
     }
@@ -93,8 +93,8 @@ impl AppRecord {
         let avoided = |failures: &Failures| {
             failures.count >= FAILURES_TO_AVOID && now.since_ms(failures.last) < AVOIDED_FOR_MS
         };
-        let there = self.failures.iter().filter(|(_, failures)| avoided(failures));
-        there.map(|(agent_id, failures)| (agent_id.clone(), failures.count)).collect()
+        let agents = self.failures.iter().filter(|(_, failures)| avoided(failures));
+        agents.map(|(agent_id, failures)| (agent_id.clone(), failures.count)).collect()
     }
 
     /// Returns the latest version with a different configuration that worked. If no configuration

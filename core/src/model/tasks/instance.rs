@@ -167,10 +167,10 @@ impl TaskContainer {
     }
 
     /// Applies an agent's report at `now` and returns whether the state changed.
-    pub fn apply_status(&mut self, told: &ContainerStatus, now: Time) -> bool {
+    pub fn apply_status(&mut self, reported: &ContainerStatus, now: Time) -> bool {
         let was = self.status.state;
-        let state = was.max(told.state);
-        let status = ContainerStatus { state, ..told.clone() };
+        let state = was.max(reported.state);
+        let status = ContainerStatus { state, ..reported.clone() };
         if self.status != status {
             self.status = status;
             self.changed = now;

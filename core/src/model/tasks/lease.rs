@@ -27,9 +27,9 @@ pub const LEASE_GRACE_MS: u64 = 2_000;
 pub const GUARANTEED_RUNTIME_MS: u64 = LEASE_MS - LEASE_RENEW_MS - LEASE_GRACE_MS;
 
 /// Returns when all leases have certainly expired on an agent that has been unreachable since
-/// `away`.
-pub fn certainly_expired_at(away: Time) -> Time {
-    away.plus_ms(LEASE_MS + LEASE_MARGIN_MS)
+/// `unreachable_at`.
+pub fn certainly_expired_at(unreachable_at: Time) -> Time {
+    unreachable_at.plus_ms(LEASE_MS + LEASE_MARGIN_MS)
 }
 
 /// Returns whether a task may start at `now_ms` under a lease that expires at `until_ms`. It may
@@ -67,7 +67,7 @@ mod tests {
         /// rates differ by up to 5 %. The old task must be dead before its replacement may start.
         #[test]
         fn a_lease_ends_before_its_replacement_begins(
-            asked in 0u64..1_000_000,
+            requested_at in 0u64..1_000_000,
             proven_after in 0u64..10_000_000,
             elected_after in 0u64..10_000,
             timeout in 0u64..100_000,
@@ -75,11 +75,11 @@ mod tests {
             agent_rate in 950u64..=1050,
             leader_rate in 950u64..=1050,
         ) {
-            let elected = asked + proven_after + elected_after;
-            let killed = asked + LEASE_MS * 1000 / agent_rate;
-            let away = elected + timeout;
+            let elected = requested_at + proven_after + elected_after;
+            let killed = requested_at + LEASE_MS * 1000 / agent_rate;
+            let unreachable_at = elected + timeout;
             let waited = certainly_expired_at(Time(0)).0;
-            let replaced = away + waited * 1000 / leader_rate;
+            let replaced = unreachable_at + waited * 1000 / leader_rate;
             prop_assert!(killed < replaced, "{killed} {replaced}");
         }
     }

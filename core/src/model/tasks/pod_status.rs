@@ -51,16 +51,16 @@ impl Instance {
     /// Returns the best known time at which the instance entered its current status.
     pub fn pod_state_since(&self) -> Time {
         let Some(task) = &self.task else { return self.since };
-        let began = task.started_at.unwrap_or(task.staged_at);
-        task.containers.iter().map(|c| c.since).fold(began, Time::max)
+        let started_at = task.started_at.unwrap_or(task.staged_at);
+        task.containers.iter().map(|c| c.since).fold(started_at, Time::max)
     }
 }
 
 impl Task {
     /// Returns the best known time of the task's last change.
     pub fn changed_at(&self) -> Time {
-        let began = self.started_at.unwrap_or(self.staged_at);
-        self.containers.iter().map(|c| c.changed).fold(began, Time::max)
+        let started_at = self.started_at.unwrap_or(self.staged_at);
+        self.containers.iter().map(|c| c.changed).fold(started_at, Time::max)
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn instance_state_follows_the_task() {
         use PodInstanceState::{Degraded, Pending, Stable, Staging, Terminal};
-        let plain = App::with_defaults(AppId::new("/p"));
+        let unchecked = App::with_defaults(AppId::new("/p"));
         let check = HealthCheck {
             kind: HealthCheckKind::Tcp,
             path: None,
@@ -98,18 +98,18 @@ mod tests {
             ignore_http_1xx: false,
             ip_protocol: None,
         };
-        let checked = App { health_checks: vec![check], ..plain.clone() };
+        let checked = App { health_checks: vec![check], ..unchecked.clone() };
         let run = |healthy| Some((TaskState::Running, healthy));
         let rows = [
-            (&plain, Goal::Running, None, Pending),
-            (&plain, Goal::Running, Some((TaskState::Staging, None)), Staging),
-            (&plain, Goal::Running, Some((TaskState::Starting, None)), Staging),
-            (&plain, Goal::Running, run(None), Stable),
+            (&unchecked, Goal::Running, None, Pending),
+            (&unchecked, Goal::Running, Some((TaskState::Staging, None)), Staging),
+            (&unchecked, Goal::Running, Some((TaskState::Starting, None)), Staging),
+            (&unchecked, Goal::Running, run(None), Stable),
             (&checked, Goal::Running, run(None), Staging),
             (&checked, Goal::Running, run(Some(true)), Stable),
             (&checked, Goal::Running, run(Some(false)), Degraded),
-            (&plain, Goal::Running, Some((TaskState::Failed, None)), Terminal),
-            (&plain, Goal::Decommissioned, run(None), Terminal),
+            (&unchecked, Goal::Running, Some((TaskState::Failed, None)), Terminal),
+            (&unchecked, Goal::Decommissioned, run(None), Terminal),
         ];
         for (app, goal, task, expected) in rows {
             let found = instance(goal, task).pod_state(&State::default(), app);

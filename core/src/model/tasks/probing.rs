@@ -74,32 +74,32 @@ impl TaskProbes {
     /// Applies an agent's report at `now`.
     pub fn apply_report(&mut self, report: &ProbeReport, now: Time) {
         self.health.resize_with(report.health.len(), HealthResult::default);
-        for (known, told) in self.health.iter_mut().zip(&report.health) {
-            known.apply_report(told, now);
+        for (current, reported) in self.health.iter_mut().zip(&report.health) {
+            current.apply_report(reported, now);
         }
         self.readiness.clone_from(&report.readiness);
         self.check = report.check;
     }
 
-    /// Whether all `wanted` readiness checks have succeeded.
-    pub fn are_ready(&self, wanted: usize) -> bool {
-        self.readiness.iter().filter(|result| result.ready).count() >= wanted
+    /// Whether all `required` readiness checks have succeeded.
+    pub fn are_ready(&self, required: usize) -> bool {
+        self.readiness.iter().filter(|result| result.ready).count() >= required
     }
 }
 
 impl HealthResult {
-    fn apply_report(&mut self, told: &HealthReport, now: Time) {
-        let turned = self.alive != told.alive;
-        self.alive = told.alive;
-        self.consecutive_failures = told.consecutive_failures;
-        match told.alive {
-            Some(true) if turned => {
+    fn apply_report(&mut self, report: &HealthReport, now: Time) {
+        let changed = self.alive != report.alive;
+        self.alive = report.alive;
+        self.consecutive_failures = report.consecutive_failures;
+        match report.alive {
+            Some(true) if changed => {
                 self.first_success = self.first_success.or(Some(now));
                 self.last_success = Some(now);
             }
-            Some(false) if turned => {
+            Some(false) if changed => {
                 self.last_failure = Some(now);
-                self.last_failure_cause.clone_from(&told.cause);
+                self.last_failure_cause.clone_from(&report.cause);
             }
             _ => {}
         }

@@ -97,8 +97,8 @@ impl Reservation {
 
     /// Returns whether the reserved volumes match the app's definition.
     pub fn fits(&self, app: &App) -> bool {
-        let own = self.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        own.eq(app.local_volumes())
+        let reserved = self.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
+        reserved.eq(app.local_volumes())
     }
 }
 
@@ -106,7 +106,7 @@ impl App {
     /// Returns the path (for a pod, the name) and size in bytes of each persistent volume, in
     /// definition order.
     pub fn local_volumes(&self) -> impl Iterator<Item = (&str, u64)> {
-        let own = self.container.iter().flat_map(|c| &c.volumes).filter_map(|v| match v {
+        let app_volumes = self.container.iter().flat_map(|c| &c.volumes).filter_map(|v| match v {
             Volume::Persistent { container_path, size_mib, .. } => Some((container_path, size_mib)),
             _ => None,
         });
@@ -114,7 +114,7 @@ impl App {
             VolumeSource::Persistent { size_mib, .. } => Some((&v.name, size_mib)),
             _ => None,
         });
-        own.chain(of_pod).map(|(path, mib)| (path.as_str(), mib.saturating_mul(BYTES_PER_MIB)))
+        app_volumes.chain(of_pod).map(|(path, mib)| (path.as_str(), mib.saturating_mul(BYTES_PER_MIB)))
     }
 
     /// The resources that the volumes of a new instance take.
@@ -135,12 +135,12 @@ impl State {
     /// Returns the reservations on each agent apart from tasks: volumes of instances and removed
     /// apps, and released volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let own = self.instances.values().filter_map(|i| i.reservation.as_ref());
-        let kept = own.chain(self.kept.values().map(|kept| &kept.reservation));
-        let kept = kept.map(|r| (&r.agent_id, r.resources()));
-        let given_up = self.given_up.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
+        let active = self.instances.values().filter_map(|i| i.reservation.as_ref());
+        let retained = active.chain(self.kept.values().map(|retained| &retained.reservation));
+        let retained = retained.map(|r| (&r.agent_id, r.resources()));
+        let released = self.given_up.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
         let mut reserved: BTreeMap<&AgentId, Resources> = BTreeMap::new();
-        for (agent_id, resources) in kept.chain(given_up) {
+        for (agent_id, resources) in retained.chain(released) {
             let sum = reserved.entry(agent_id).or_default();
             *sum = sum.plus(&resources);
         }

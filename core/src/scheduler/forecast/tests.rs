@@ -126,9 +126,9 @@ fn a_new_configuration_reuses_the_resources_of_the_old() {
 fn constraints_count_running_tasks() {
     let mut state = state(&["a", "b"]);
     let unique = Constraint { field: "hostname".into(), operator: Operator::Unique, value: None };
-    let wanted = App { constraints: vec![unique], ..app(3) };
-    running(&mut state, &wanted, &["a"]);
-    let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &wanted);
+    let constrained = App { constraints: vec![unique], ..app(3) };
+    running(&mut state, &constrained, &["a"]);
+    let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &constrained);
     assert_eq!((placement_counts(&found), found.unplaced), (vec![("b", 1)], 1));
     for (_, reasons) in &found.blockers {
         assert_eq!(

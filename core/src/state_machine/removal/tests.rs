@@ -57,8 +57,8 @@ fn removing_a_node_ends_its_membership_and_rotates_the_token() {
         let removed = Event::NodeRemoved { node_id: NodeId::new(id), name: format!("pi-{id}") };
         assert_eq!(events, [Event::TokenRotated, removed]);
         assert!(!state.nodes.contains_key(&NodeId::new(id)));
-        let known = NodeTombstone { name: format!("pi-{id}"), master: due, at: Time(5) };
-        assert_eq!(state.removed, [(NodeId::new(id), known)].into());
+        let tombstone = NodeTombstone { name: format!("pi-{id}"), master: due, at: Time(5) };
+        assert_eq!(state.removed, [(NodeId::new(id), tombstone)].into());
         let cluster = state.cluster.as_ref().expect("founded");
         assert_eq!(cluster.rotation_due, due, "{id}");
         assert_eq!(cluster.join_secret_sha256, "new");
@@ -79,8 +79,8 @@ fn a_rejected_removal_changes_nothing() {
     ];
     for (id, key, rejection) in rows {
         let before = state.clone();
-        let refused = remove_node(&mut state, &NodeId::new(id), "x", Some(&token(key)));
-        assert_eq!(refused, Err(rejection));
+        let result = remove_node(&mut state, &NodeId::new(id), "x", Some(&token(key)));
+        assert_eq!(result, Err(rejection));
         assert_eq!(state, before);
     }
 }
@@ -114,8 +114,8 @@ fn removing_a_node_deletes_its_agent_state() {
         state.instances.insert(id, instance);
     }
     let events = remove(&mut state, "c").expect("removed");
-    let gone = Event::InstanceRemoved { instance_id: InstanceId::new("here"), app_id };
-    assert_eq!(events.last(), Some(&gone));
+    let removed = Event::InstanceRemoved { instance_id: InstanceId::new("here"), app_id };
+    assert_eq!(events.last(), Some(&removed));
     assert_eq!(state.instances.keys().map(|id| id.as_str()).collect::<Vec<_>>(), ["there"]);
     assert!(state.agents.is_empty() && state.away.is_empty());
     assert!(state.agent_settings.is_empty() && state.given_up.is_empty());
@@ -173,10 +173,10 @@ fn keys_are_replaced_all_at_once_or_not_at_all() {
 #[test]
 fn previous_cas_are_bounded() {
     let mut state = three_nodes();
-    for turn in 0..PREVIOUS_CAS_MAX + 2 {
+    for rotation in 0..PREVIOUS_CAS_MAX + 2 {
         let id = state.data_key.as_ref().expect("a key").id.clone();
         let mut keys = keys(&id, 7);
-        keys.data_key.id = turn.to_string();
+        keys.data_key.id = rotation.to_string();
         replace_keys(&mut state, &keys).expect("replaced");
     }
     let previous = state.cluster.expect("founded").previous;

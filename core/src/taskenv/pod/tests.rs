@@ -129,26 +129,26 @@ fn containers_share_the_network_and_know_all_endpoints() {
 
 #[test]
 fn a_containers_own_values_win() {
-    let plain = |pairs: &[(&str, &str)]| -> BTreeMap<String, EnvValue> {
+    let literal_env = |pairs: &[(&str, &str)]| -> BTreeMap<String, EnvValue> {
         pairs.iter().map(|(k, v)| (k.to_string(), EnvValue::Plain(v.to_string()))).collect()
     };
-    let mut own = container_of("a", vec![]);
-    own.environment = plain(&[("B", "own"), ("HOST", "mine")]);
-    own.environment.insert("C".into(), EnvValue::Secret("s".into()));
-    own.user = Some("web".into());
-    own.kill_grace_ms = Some(9000);
-    own.image =
+    let mut container = container_of("a", vec![]);
+    container.environment = literal_env(&[("B", "own"), ("HOST", "mine")]);
+    container.environment.insert("C".into(), EnvValue::Secret("s".into()));
+    container.user = Some("web".into());
+    container.kill_grace_ms = Some(9000);
+    container.image =
         Some(PodImage { id: "nginx".into(), force_pull: Some(true), ..image_without_name() });
-    own.exec = None;
-    let mut app = pod(vec![own, container_of("b", vec![])]);
-    app.env = plain(&[("A", "pod"), ("B", "pod"), ("C", "pod")]);
+    container.exec = None;
+    let mut app = pod(vec![container, container_of("b", vec![])]);
+    app.env = literal_env(&[("A", "pod"), ("B", "pod"), ("C", "pod")]);
     app.user = Some("nobody".into());
     let spec = pod_assignment(&app, &[]).spec;
     assert_eq!(spec.kill_grace_ms, 9000, "the longest");
     let [a, b] = spec.pod.as_slice() else { panic!("{:?}", spec.pod) };
-    let own: Vec<String> =
+    let container: Vec<String> =
         env(a).into_iter().filter(|l| "ABCH".contains(&l[..1]) && l.len() < 10).collect();
-    assert_eq!(own, ["A=pod", "B=own", "HOST=mine"]);
+    assert_eq!(container, ["A=pod", "B=own", "HOST=mine"]);
     assert!(env(b).contains(&"C=pod".to_string()));
     let secret = TaskSecret { source: "s".into(), usage: SecretUse::Env("C".into()), value: None };
     assert_eq!((&a.spec.secrets, &b.spec.secrets), (&vec![secret], &vec![]));
@@ -176,11 +176,11 @@ fn mounts_go_where_their_volumes_are() {
         mount_path: path.into(),
         read_only,
     };
-    let mut one = container_of("a", vec![]);
-    one.volume_mounts = vec![mount("v", "data", None), mount("etc", "/host", Some(true))];
+    let mut container = container_of("a", vec![]);
+    container.volume_mounts = vec![mount("v", "data", None), mount("etc", "/host", Some(true))];
     let mut two = container_of("b", vec![]);
     two.volume_mounts = vec![mount("v", "/in", Some(true)), mount("key", "k", None)];
-    let mut app = pod(vec![one, two]);
+    let mut app = pod(vec![container, two]);
     let volume = |name: &str, source| PodVolume { name: name.into(), source };
     app.pod.as_mut().expect("it is a pod").volumes = vec![
         volume("v", VolumeSource::Ephemeral),
@@ -200,9 +200,9 @@ fn mounts_go_where_their_volumes_are() {
     assert_eq!(spec.pod[0].spec.volumes, [host]);
     let secret = Volume::Secret { container_path: "k".into(), secret: "s".into() };
     assert_eq!(spec.pod[1].spec.volumes, [secret]);
-    let told: Vec<&TaskSecret> = spec.all_secrets().collect();
+    let secrets: Vec<&TaskSecret> = spec.all_secrets().collect();
     let usage = SecretUse::File("k".into());
-    assert_eq!(told, [&TaskSecret { source: "s".into(), usage, value: None }]);
+    assert_eq!(secrets, [&TaskSecret { source: "s".into(), usage, value: None }]);
 }
 
 #[test]
@@ -240,8 +240,8 @@ fn checks_resolve_endpoints_to_ports() {
         assert!(app.has_health_checks());
         let spec = &pod_assignment(&app, &[31_001]).spec.pod[1].spec;
         let found = spec.health_checks.first();
-        let shown = found.map(|c| (c.kind, c.port, c.command.as_deref()));
-        assert_eq!(shown, expected, "{probe:?}");
+        let actual = found.map(|c| (c.kind, c.port, c.command.as_deref()));
+        assert_eq!(actual, expected, "{probe:?}");
         assert_eq!(spec.check.is_some(), expected.is_some(), "{probe:?}");
     }
 }

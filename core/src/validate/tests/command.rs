@@ -260,14 +260,14 @@ fn containers_and_volumes_are_checked() {
 /// Unsupported disk types are rejected, and their other errors are reported too.
 #[test]
 fn unsupported_disk_types_are_rejected() {
-    let other = |disk: &str, most: Option<u64>, rules: Vec<Constraint>| {
+    let other = |disk: &str, max_size: Option<u64>, rules: Vec<Constraint>| {
         with(resident(), |a| {
             let Volume::Persistent { kind, max_size_mib, constraints, .. } =
                 &mut container(a).volumes[0]
             else {
                 return;
             };
-            (*kind, *max_size_mib, *constraints) = (disk.into(), most, rules);
+            (*kind, *max_size_mib, *constraints) = (disk.into(), max_size, rules);
         })
     };
     let on = |field: &str, operator| Constraint {

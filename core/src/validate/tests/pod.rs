@@ -95,8 +95,8 @@ fn image(id: &str) -> PodImage {
 
 #[test]
 fn pod_containers_and_volumes_are_checked() {
-    let argv = |words: Vec<&str>| {
-        let command = PodCommand::Argv(words.into_iter().map(str::to_string).collect());
+    let argv = |args: Vec<&str>| {
+        let command = PodCommand::Argv(args.into_iter().map(str::to_string).collect());
         first(|c| c.exec = Some(PodExec { command, override_entrypoint: None }))
     };
     let mount = |name: &str, path: &str| VolumeMount {

@@ -32,7 +32,7 @@ impl BasicAuth {
         if self.cache().contains(&login) {
             return true;
         }
-        let _turn = self.checking.lock().await;
+        let _guard = self.checking.lock().await;
         // Another request may have verified the same credentials while this request waited for the
         // lock.
         if self.cache().contains(&login) {
@@ -43,11 +43,11 @@ impl BasicAuth {
             matches_hash(&user.password, password).then_some(login)
         });
         let Ok(Some(login)) = checked.await else { return false };
-        let mut known = self.cache();
-        if known.len() >= CACHE_MAX {
-            known.clear();
+        let mut cache = self.cache();
+        if cache.len() >= CACHE_MAX {
+            cache.clear();
         }
-        known.insert(login);
+        cache.insert(login);
         true
     }
 
@@ -58,9 +58,9 @@ impl BasicAuth {
 
 /// Returns the request's password if its username is `name`.
 fn password(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
-    let (kind, given) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let given = BASE64_STANDARD.decode(given.trim()).ok()?;
-    let rest = given.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
+    let (kind, credentials) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let credentials = BASE64_STANDARD.decode(credentials.trim()).ok()?;
+    let rest = credentials.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
     kind.eq_ignore_ascii_case("basic").then(|| rest.to_vec())
 }
 
@@ -86,23 +86,23 @@ mod tests {
             password: password.into(),
         };
         let users = BasicAuth::default();
-        let given = |text: &str| {
+        let auth_headers = |text: &str| {
             let value = format!("Basic {}", BASE64_STANDARD.encode(text));
             let value = HeaderValue::from_str(&value).expect("text");
             HeaderMap::from_iter([(AUTHORIZATION, value)])
         };
         // A browser sends its first requests at the same time.
-        let (headers, joe) = (given("joe:secret"), user(hash));
+        let (headers, joe) = (auth_headers("joe:secret"), user(hash));
         let first = || users.authenticate(&headers, &joe);
         assert_eq!(tokio::join!(first(), first(), first()), (true, true, true));
-        assert!(users.authenticate(&given("joe:secret"), &user(hash)).await, "cached");
+        assert!(users.authenticate(&auth_headers("joe:secret"), &user(hash)).await, "cached");
         for wrong in ["joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
-            assert!(!users.authenticate(&given(wrong), &user(hash)).await, "{wrong}");
+            assert!(!users.authenticate(&auth_headers(wrong), &user(hash)).await, "{wrong}");
         }
         assert!(!users.authenticate(&HeaderMap::new(), &user(hash)).await);
         // An invalid hash matches no password, not even its own text.
         for bad in ["", "secret", "$6$rounds=999999999$saltsalt$x"] {
-            assert!(!users.authenticate(&given(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
+            assert!(!users.authenticate(&auth_headers(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
         }
     }
 }

@@ -39,18 +39,18 @@ impl HttpProxy {
         mut target: Arc<Target>,
         request: Request<Incoming>,
         (host, path): (&str, &str),
-        visit: ClientInfo,
+        client_info: ClientInfo,
     ) -> Response<ResponseBody> {
         let (mut parts, body) = request.into_parts();
         let accept = parts.headers.get(ACCEPT).cloned();
         let had = headers::take_cookie(&mut parts.headers).filter(|_| route.sticky);
         let http2 = is_grpc(&parts);
         let upgrade = parts.extensions.remove::<OnUpgrade>();
-        if headers::rewrite_request(&mut parts, route, visit, http2).is_none() {
+        if headers::rewrite_request(&mut parts, route, client_info, http2).is_none() {
             let text = "cannot forward the request: invalid URI";
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
         }
-        let mut servers = self.connections.ranked(&target, visit.client.ip());
+        let mut servers = self.connections.ranked(&target, client_info.client.ip());
         if let Some(at) = servers.iter().position(|server| Some(server.task) == had) {
             servers.swap(0, at);
         }
@@ -65,33 +65,33 @@ impl HttpProxy {
             false => Either::Left(body),
         });
         let mut failure = Failure::Unsent(None);
-        let began = Instant::now();
+        let started = Instant::now();
         for tries in 0.. {
             if tries >= ATTEMPTS_MAX {
                 // A newly started task may not be listening yet.
                 let waits = target.options.wakes && matches!(failure, Failure::Unsent(_));
-                if !waits || began.elapsed() > LISTEN_TIMEOUT {
+                if !waits || started.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target((host, path), visit).await else { break };
+                let Some(present) = self.wake_target((host, path), client_info).await else { break };
                 target = present;
-                servers = self.connections.ranked(&target, visit.client.ip());
+                servers = self.connections.ranked(&target, client_info.client.ip());
             }
             let Some(server) = servers.get(tries % servers.len().max(1)).copied() else { break };
             let Some(sent) = content.take() else { break };
             // A pooled connection may close while a request is in flight, so retries use a new
             // connection.
-            let answer =
+            let response =
                 self.send_request((&target, server), &parts, sent, (http2, tries > 0)).await;
-            failure = match answer {
-                Ok(answer) => {
+            failure = match response {
+                Ok(response) => {
                     let id = (route.sticky && had != Some(server.task)).then_some(server.task);
                     let upgrade = upgrade
-                        .filter(|_| is_upgrade(&answer))
+                        .filter(|_| is_upgrade(&response))
                         .map(|client| (client, self.connections.count(&target, server.address)));
-                    return finish_response(answer, route, host, id, upgrade);
+                    return finish_response(response, route, host, id, upgrade);
                 }
                 Err(Failure::Unsent(rest)) => {
                     content = rest;
@@ -126,34 +126,34 @@ impl HttpProxy {
             let Ok(mut sender) = self.pool.connect_http2(server.address).await else {
                 return Err(Failure::Unsent(Some(content)));
             };
-            let answer =
+            let response =
                 self.await_response(server, sender.try_send_request(request(content))).await?;
-            return Ok(answer.map(|body| {
+            return Ok(response.map(|body| {
                 task_body(body, body::InFlightRequest { lease: None, guard: counted })
             }));
         }
         let Ok(mut lease) = self.pool.connect(server.address, fresh).await else {
             return Err(Failure::Unsent(Some(content)));
         };
-        let answer =
+        let response =
             self.await_response(server, lease.sender.try_send_request(request(content))).await?;
         let request = body::InFlightRequest { lease: Some(lease), guard: counted };
-        Ok(answer.map(|body| task_body(body, request)))
+        Ok(response.map(|body| task_body(body, request)))
     }
 
     /// Waits for a task's response until it times out or its node becomes unreachable.
     async fn await_response(
         &self,
         server: ResolvedBackend,
-        answer: impl Future<Output = SendResult>,
+        response: impl Future<Output = SendResult>,
     ) -> Result<Response<Incoming>, Failure> {
         let (ip, mut silent) = (server.address.ip(), self.unreachable.clone());
         let lost = async { silent.wait_for(|silent| silent.all.contains(&ip)).await.is_ok() };
-        let answer = tokio::select! {
-            answer = timeout(RESPONSE_TIMEOUT, answer) => answer.map_err(|_| Failure::TimedOut)?,
+        let response = tokio::select! {
+            response = timeout(RESPONSE_TIMEOUT, response) => response.map_err(|_| Failure::TimedOut)?,
             true = lost => return Err(Failure::Broken),
         };
-        answer.map_err(|mut error| match error.take_message() {
+        response.map_err(|mut error| match error.take_message() {
             Some(request) => Failure::Unsent(Some(request.into_body())),
             None => Failure::Broken,
         })
@@ -174,15 +174,15 @@ type SendResult =
 /// Prepares a task's response for the client. After a protocol upgrade, also starts copying data
 /// between the two connections.
 fn finish_response(
-    mut answer: Response<ResponseBody>,
+    mut response: Response<ResponseBody>,
     route: &HttpRoute,
     host: &str,
     sticky: Option<u64>,
     client: Option<(OnUpgrade, ConnectionGuard)>,
 ) -> Response<ResponseBody> {
-    let upgrades = is_upgrade(&answer);
+    let upgrades = is_upgrade(&response);
     if upgrades && let Some((client, counted)) = client {
-        let server = hyper::upgrade::on(&mut answer);
+        let server = hyper::upgrade::on(&mut response);
         tokio::spawn(async move {
             if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                 let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
@@ -192,13 +192,13 @@ fn finish_response(
             }
         });
     }
-    headers::rewrite_response(answer.headers_mut(), route, host, upgrades, sticky);
-    *answer.version_mut() = Version::HTTP_11;
-    answer
+    headers::rewrite_response(response.headers_mut(), route, host, upgrades, sticky);
+    *response.version_mut() = Version::HTTP_11;
+    response
 }
 
-fn is_upgrade(answer: &Response<ResponseBody>) -> bool {
-    answer.status() == StatusCode::SWITCHING_PROTOCOLS
+fn is_upgrade(response: &Response<ResponseBody>) -> bool {
+    response.status() == StatusCode::SWITCHING_PROTOCOLS
 }
 
 /// Returns whether this is a gRPC request, which needs HTTP/2 all the way to the task.

@@ -43,11 +43,11 @@ pub(super) fn rewrite_request(
     http2: bool,
 ) -> Option<()> {
     let authority = parts.uri.authority().cloned();
-    let asked = parts.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+    let request_path = parts.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let path: PathAndQuery =
-        match route.strip.as_deref().and_then(|strip| asked.strip_prefix(strip)) {
+        match route.strip.as_deref().and_then(|strip| request_path.strip_prefix(strip)) {
             Some(rest) => format!("/{}", rest.trim_start_matches('/')).parse().ok()?,
-            None => asked.parse().ok()?,
+            None => request_path.parse().ok()?,
         };
     let upgrade = parts.headers.get(UPGRADE).cloned().filter(|_| parts.version < Version::HTTP_2);
     drop_connection_headers(&mut parts.headers);
@@ -81,14 +81,14 @@ pub(super) fn rewrite_request(
 }
 
 fn drop_connection_headers(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
+    let listed: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    for name in HOP_BY_HOP.iter().chain(&named) {
+    for name in HOP_BY_HOP.iter().chain(&listed) {
         headers.remove(name);
     }
     headers.remove(UPGRADE);

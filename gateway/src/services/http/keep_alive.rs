@@ -55,32 +55,32 @@ pub(super) async fn serve_until_idle<S, F>(
     stream: S,
     first: Bytes,
     builder: &Builder,
-    answer: impl Fn(Request<Incoming>) -> F,
+    respond: impl Fn(Request<Incoming>) -> F,
 ) -> Option<(S, Bytes)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: Future<Output = Response<ResponseBody>>,
 {
-    let life = Arc::new(Activity::default());
+    let activity = Arc::new(Activity::default());
     let service = service_fn(|request| {
-        let turn = RequestGuard::begin(&life);
-        let answer = answer(request);
+        let guard = RequestGuard::begin(&activity);
+        let respond = respond(request);
         async move {
             Ok::<_, Infallible>(
-                answer.await.map(|answer| GuardedBody { body: answer, _guard: turn }),
+                respond.await.map(|respond| GuardedBody { body: respond, _guard: guard }),
             )
         }
     });
-    let stream = PrefixedStream { stream, first, activity: life.clone() };
+    let stream = PrefixedStream { stream, first, activity: activity.clone() };
     let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     loop {
-        let before = life.started.load(Relaxed);
+        let before = activity.started.load(Relaxed);
         tokio::select! {
             // Connection errors are ignored because both peers detect them.
             _ = &mut connection => return None,
             () = sleep(IDLE_AFTER) => {}
         }
-        if life.is_idle_since(before) {
+        if activity.is_idle_since(before) {
             break;
         }
     }
@@ -103,10 +103,10 @@ struct Activity {
 impl Activity {
     /// Returns whether all responses are complete and the request count is still `before`.
     fn is_idle_since(&self, before: usize) -> bool {
-        let turns = self.started.load(Relaxed);
-        turns > 0
-            && turns == before
-            && turns == self.completed.load(Relaxed)
+        let started = self.started.load(Relaxed);
+        started > 0
+            && started == before
+            && started == self.completed.load(Relaxed)
             && !self.blocked.load(Relaxed)
     }
 }
@@ -115,9 +115,9 @@ impl Activity {
 struct RequestGuard(Arc<Activity>);
 
 impl RequestGuard {
-    fn begin(life: &Arc<Activity>) -> RequestGuard {
-        life.started.fetch_add(1, Relaxed);
-        RequestGuard(life.clone())
+    fn begin(activity: &Arc<Activity>) -> RequestGuard {
+        activity.started.fetch_add(1, Relaxed);
+        RequestGuard(activity.clone())
     }
 }
 

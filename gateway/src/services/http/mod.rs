@@ -83,13 +83,13 @@ pub(super) struct ClientInfo {
 
 impl HttpProxy {
     pub fn new(
-        known: Arc<RwLock<Arc<RoutingState>>>,
+        routing: Arc<RwLock<Arc<RoutingState>>>,
         connections: Connections,
         silent: watch::Receiver<UnreachableNodes>,
         waker: Arc<Waker>,
     ) -> Self {
         Self {
-            state: known,
+            state: routing,
             connections,
             unreachable: silent,
             waker,
@@ -122,7 +122,7 @@ impl HttpProxy {
             .http_routes
             .targets()
             .chain(plan.ports.values())
-            .filter_map(|one| one.app.as_ref())
+            .filter_map(|entry| entry.app.as_ref())
             .collect();
         self.counters.retain_apps(|app| apps.contains(app));
         self.connections.retain_apps(|app| apps.contains(app));
@@ -131,8 +131,8 @@ impl HttpProxy {
     pub fn traffic(&self, with_log: bool) -> Traffic {
         let mut traffic = self.counters.report(with_log);
         for (app, used) in self.connections.usage() {
-            let own = traffic.apps.entry(app).or_default();
-            (own.open, own.begun) = (used.open, used.total);
+            let app_traffic = traffic.apps.entry(app).or_default();
+            (app_traffic.open, app_traffic.begun) = (used.open, used.total);
         }
         traffic
     }
@@ -140,27 +140,27 @@ impl HttpProxy {
     async fn handle_and_record(
         &self,
         request: Request<Incoming>,
-        visit: ClientInfo,
+        client_info: ClientInfo,
     ) -> Response<ResponseBody> {
-        let began = Instant::now();
+        let started = Instant::now();
         // Copy the path: a clone of the URI would pin the buffer that the next request needs.
         let (method, path) = (request.method().clone(), request.uri().path().to_string());
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
-        let mut answer = self.handle_request(request, &host, visit).await;
+        let mut response = self.handle_request(request, &host, client_info).await;
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let app = answer.extensions_mut().remove::<AppId>();
+        let app = response.extensions_mut().remove::<AppId>();
         self.counters.record(&CompletedRequest {
             unix_ms: since.as_millis() as u64,
-            client: visit.client.ip().to_canonical(),
+            client: client_info.client.ip().to_canonical(),
             method: method.as_str(),
             host: &host,
             path: &path,
-            status: answer.status().as_u16(),
+            status: response.status().as_u16(),
             // Round up, so that a request is never counted in a latency bucket that it exceeded.
-            took_ms: began.elapsed().as_micros().div_ceil(1000) as u64,
+            took_ms: started.elapsed().as_micros().div_ceil(1000) as u64,
             app: app.as_ref(),
         });
-        answer
+        response
     }
 
     /// Closes each connection after its next response.
@@ -184,9 +184,9 @@ impl HttpProxy {
     }
 
     /// Serves the requests of a connection.
-    pub async fn serve(self: Arc<Self>, stream: TcpStream, visit: ClientInfo) {
-        if visit.tls {
-            return Box::pin(self.serve_tls(stream, visit)).await;
+    pub async fn serve(self: Arc<Self>, stream: TcpStream, client_info: ClientInfo) {
+        if client_info.tls {
+            return Box::pin(self.serve_tls(stream, client_info)).await;
         }
         let mut first = [0; HTTP2_PREFACE.len()];
         // After a timeout or EOF there is no request to serve.
@@ -194,54 +194,54 @@ impl HttpProxy {
             return;
         };
         match first == HTTP2_PREFACE {
-            true => Box::pin(self.serve_http2(stream, visit)).await,
+            true => Box::pin(self.serve_http2(stream, client_info)).await,
             false => {
-                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, visit))
+                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, client_info))
                     .await
             }
         }
     }
 
-    async fn serve_tls(self: Arc<Self>, stream: TcpStream, visit: ClientInfo) {
+    async fn serve_tls(self: Arc<Self>, stream: TcpStream, client_info: ClientInfo) {
         let Some(tls) = &self.tls else { return };
         let accepting = TlsAcceptor::from(tls.config.clone()).accept(stream);
         let Ok(Ok(stream)) = timeout(HEADER_READ_TIMEOUT, accepting).await else { return };
         match stream.get_ref().1.alpn_protocol() {
-            Some(b"h2") => Box::pin(self.serve_http2(stream, visit)).await,
+            Some(b"h2") => Box::pin(self.serve_http2(stream, client_info)).await,
             _ => {
-                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, visit))
+                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, client_info))
                     .await
             }
         }
     }
 
     /// Serves HTTP/1 requests until the connection is idle.
-    async fn serve_http1<S>(&self, stream: S, first: Bytes, visit: ClientInfo) -> Option<(S, Bytes)>
+    async fn serve_http1<S>(&self, stream: S, first: Bytes, client_info: ClientInfo) -> Option<(S, Bytes)>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let answer = |request| async move {
-            let mut answer = self.handle_and_record(request, visit).await;
+        let response = |request| async move {
+            let mut response = self.handle_and_record(request, client_info).await;
             if *self.draining.borrow() {
-                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            answer
+            response
         };
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(HEAD_BYTES_MAX);
-        keep_alive::serve_until_idle(stream, first, &builder, answer).await
+        keep_alive::serve_until_idle(stream, first, &builder, response).await
     }
 
-    async fn serve_http2<S>(self: Arc<Self>, stream: S, visit: ClientInfo)
+    async fn serve_http2<S>(self: Arc<Self>, stream: S, client_info: ClientInfo)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let service = service_fn(|request| {
             let web = self.clone();
-            async move { Ok::<_, Infallible>(web.handle_and_record(request, visit).await) }
+            async move { Ok::<_, Infallible>(web.handle_and_record(request, client_info).await) }
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -251,7 +251,7 @@ impl HttpProxy {
         let (mut connection, mut leaves) = (pin!(connection), self.draining.subscribe());
         // Connection errors are ignored because both peers detect them.
         let _ = tokio::select! {
-            ended = &mut connection => ended,
+            result = &mut connection => result,
             true = async { leaves.wait_for(|leaves| *leaves).await.is_ok() } => {
                 // Clients send further requests over a new connection.
                 connection.as_mut().graceful_shutdown();

@@ -17,12 +17,12 @@ pub(super) fn page(
         true => ("text/html; charset=utf-8", html(status, text)),
         false => ("text/plain; charset=utf-8", format!("{text}\n")),
     };
-    let mut answer = Response::new(ResponseBody::Page(Some(Bytes::from(text))));
-    *answer.status_mut() = status;
-    let headers = answer.headers_mut();
+    let mut response = Response::new(ResponseBody::Page(Some(Bytes::from(text))));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+    response
 }
 
 /// Returns a machine-readable text response.
@@ -40,19 +40,19 @@ fn html(status: StatusCode, text: &str) -> String {
 
 /// Returns a redirect, or `None` if the location is not a valid header value.
 pub(super) fn redirect(to: &str) -> Option<Response<ResponseBody>> {
-    let mut answer = Response::new(ResponseBody::Page(None));
-    *answer.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    answer.headers_mut().insert(LOCATION, HeaderValue::from_str(to).ok()?);
-    Some(answer)
+    let mut response = Response::new(ResponseBody::Page(None));
+    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+    response.headers_mut().insert(LOCATION, HeaderValue::from_str(to).ok()?);
+    Some(response)
 }
 
 /// Returns a basic authentication challenge.
 pub(super) fn unauthorized(headers: &HeaderMap, realm: &str) -> Response<ResponseBody> {
     let text = "a username and password are required";
-    let mut answer = page(StatusCode::UNAUTHORIZED, headers.get(ACCEPT), text);
+    let mut response = page(StatusCode::UNAUTHORIZED, headers.get(ACCEPT), text);
     let realm = realm.replace(['"', '\\'], "");
     if let Ok(value) = HeaderValue::from_str(&format!("Basic realm=\"{realm}\"")) {
-        answer.headers_mut().insert(WWW_AUTHENTICATE, value);
+        response.headers_mut().insert(WWW_AUTHENTICATE, value);
     }
-    answer
+    response
 }

@@ -89,8 +89,8 @@ impl Pool {
         &self,
         server: SocketAddr,
     ) -> io::Result<http2::SendRequest<RequestBody>> {
-        let known = self.state().shared.get(&server).cloned();
-        if let Some(mut sender) = known
+        let cached = self.state().shared.get(&server).cloned();
+        if let Some(mut sender) = cached
             && sender.ready().await.is_ok()
         {
             return Ok(sender);
@@ -106,16 +106,16 @@ impl Pool {
         Ok(sender)
     }
 
-    /// Closes expired idle connections, and connections to tasks that `wanted` rejects. Returns
+    /// Closes expired idle connections, and connections to tasks that `keep` rejects. Returns
     /// whether this closed the last idle connection.
-    pub fn prune(&self, wanted: impl Fn(&SocketAddr) -> bool) -> bool {
+    pub fn prune(&self, keep: impl Fn(&SocketAddr) -> bool) -> bool {
         let mut open = self.state();
         let waited = !open.idle.is_empty();
         open.idle.retain(|server, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
-            wanted(server) && !idle.is_empty()
+            keep(server) && !idle.is_empty()
         });
-        open.shared.retain(|server, sender| wanted(server) && !sender.is_closed());
+        open.shared.retain(|server, sender| keep(server) && !sender.is_closed());
         waited && open.idle.is_empty()
     }
 }

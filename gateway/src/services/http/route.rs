@@ -20,23 +20,23 @@ impl HttpProxy {
         &self,
         request: Request<Incoming>,
         host: &str,
-        visit: ClientInfo,
+        client_info: ClientInfo,
     ) -> Response<ResponseBody> {
         let (parts, body) = request.into_parts();
-        let known = self.state();
-        let proof = known.plan.acme_challenge.as_ref();
+        let routing = self.state();
+        let proof = routing.plan.acme_challenge.as_ref();
         if let Some(proof) = proof.and_then(|proof| proof.respond(host, parts.uri.path())) {
             return pages::text(proof);
         }
-        let Some((route, target)) = find(&known, host, parts.uri.path(), visit) else {
+        let Some((route, target)) = find(&routing, host, parts.uri.path(), client_info) else {
             let text = match host.is_empty() {
                 true => "cannot route the request: it has no Host header".to_string(),
                 false => format!("no app is configured for {host}{}", parts.uri.path()),
             };
             return pages::page(StatusCode::NOT_FOUND, parts.headers.get(ACCEPT), &text);
         };
-        if let Some(answer) = intercept(&known, route, target, &parts, host, visit) {
-            return answer;
+        if let Some(response) = intercept(&routing, route, target, &parts, host, client_info) {
+            return response;
         }
         if let Some(user) = &route.user
             && !self.users.authenticate(&parts.headers, user).await
@@ -44,28 +44,28 @@ impl HttpProxy {
             return pages::unauthorized(&parts.headers, &user.realm);
         }
         let start = route.start.as_deref().filter(|_| parts.uri.path() == "/");
-        if let Some(answer) = start.and_then(pages::redirect) {
-            return answer;
+        if let Some(response) = start.and_then(pages::redirect) {
+            return response;
         }
         let (route, mut target) = (route.clone(), target.clone());
         // Release the routing state, so that a long-running response does not keep an old version
         // in memory.
-        drop(known);
+        drop(routing);
         let app = target.app.clone();
-        let asking = app.as_ref().map(|app| self.counters.start_request(app));
+        let in_flight = app.as_ref().map(|app| self.counters.start_request(app));
         let path = parts.uri.path().to_string();
         if target.options.wakes
             && target.servers.is_empty()
-            && let Some(awake) = self.wake_target((host, &path), visit).await
+            && let Some(awake) = self.wake_target((host, &path), client_info).await
         {
             target = awake;
         }
         let request = Request::from_parts(parts, body);
-        let mut answer = self.forward(&route, target, request, (host, &path), visit).await;
-        drop(asking);
+        let mut response = self.forward(&route, target, request, (host, &path), client_info).await;
+        drop(in_flight);
         // Attach the app ID for the metrics and the access log.
-        app.into_iter().for_each(|app| _ = answer.extensions_mut().insert(app));
-        answer
+        app.into_iter().for_each(|app| _ = response.extensions_mut().insert(app));
+        response
     }
 
     /// Wakes an app that may have scaled to zero, and returns the request's target once an instance
@@ -73,46 +73,46 @@ impl HttpProxy {
     pub(super) async fn wake_target(
         &self,
         (host, path): (&str, &str),
-        visit: ClientInfo,
+        client_info: ClientInfo,
     ) -> Option<Arc<Target>> {
-        let app = find(&self.state(), host, path, visit)?.1.app.clone()?;
-        let look = |known: &RoutingState| {
-            let (_, target) = find(known, host, path, visit)?;
+        let app = find(&self.state(), host, path, client_info)?.1.app.clone()?;
+        let lookup = |routing: &RoutingState| {
+            let (_, target) = find(routing, host, path, client_info)?;
             (!target.servers.is_empty()).then(|| target.clone())
         };
-        self.waker.wake(&app, || self.state(), look).await
+        self.waker.wake(&app, || self.state(), lookup).await
     }
 }
 
 fn find<'a>(
-    known: &'a RoutingState,
+    routing: &'a RoutingState,
     host: &str,
     path: &str,
-    visit: ClientInfo,
+    client_info: ClientInfo,
 ) -> Option<(&'a Arc<HttpRoute>, &'a Arc<Target>)> {
-    if let Some(routed) = known.plan.http_routes.find(host, path) {
+    if let Some(routed) = routing.plan.http_routes.find(host, path) {
         return Some((&routed.route, &routed.target));
     }
-    let target = known.plan.ports.get(&(Transport::Tcp, visit.port))?;
+    let target = routing.plan.ports.get(&(Transport::Tcp, client_info.port))?;
     target.app.is_some().then_some((&*DEFAULT_ROUTE, target))
 }
 
 /// Returns the response for a request that is denied or redirected before it reaches the app.
 fn intercept(
-    known: &RoutingState,
+    routing: &RoutingState,
     route: &HttpRoute,
     target: &Target,
     parts: &Parts,
     host: &str,
-    visit: ClientInfo,
+    client_info: ClientInfo,
 ) -> Option<Response<ResponseBody>> {
-    let client = visit.client.ip().to_canonical();
-    if !known.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
+    let client = client_info.client.ip().to_canonical();
+    if !routing.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
         let text = "your IP address is not allowed to access this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    if route.to_https && !visit.tls {
+    if route.to_https && !client_info.tls {
         return pages::redirect(&format!("https://{host}{path}"));
     }
     None

@@ -25,8 +25,8 @@ impl ResolvesServerCert for Keys {
     /// the client may still accept it.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let named = hello.server_name().and_then(|host| keys.get(&host.to_ascii_lowercase()));
-        named.or_else(|| keys.values().next()).cloned()
+        let by_sni = hello.server_name().and_then(|host| keys.get(&host.to_ascii_lowercase()));
+        by_sni.or_else(|| keys.values().next()).cloned()
     }
 }
 

@@ -53,8 +53,8 @@ pub(super) struct InFlightGuard<'a>(&'a Counters, &'a AppId);
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        if let Some(own) = self.0.state().in_flight.get_mut(self.1) {
-            own.add(-1);
+        if let Some(in_flight) = self.0.state().in_flight.get_mut(self.1) {
+            in_flight.add(-1);
         }
     }
 }
@@ -91,19 +91,19 @@ struct Entry {
 }
 
 impl AccessLog {
-    fn push(&mut self, answered: &CompletedRequest<'_>) {
+    fn push(&mut self, request: &CompletedRequest<'_>) {
         if self.entries.len() == LOG_MAX {
             let bytes = self.entries.pop_front().map_or(0, |first| first.bytes());
             self.text.drain(..bytes);
         }
-        let app = answered.app.map_or("", AppId::as_str);
-        let texts = [answered.method, answered.host, answered.path, app].map(truncated);
+        let app = request.app.map_or("", AppId::as_str);
+        let texts = [request.method, request.host, request.path, app].map(truncated);
         texts.iter().for_each(|text| self.text.extend(text.as_bytes()));
         self.entries.push_back(Entry {
-            unix_ms: answered.unix_ms,
-            client: answered.client,
-            status: answered.status,
-            took_ms: answered.took_ms,
+            unix_ms: request.unix_ms,
+            client: request.client,
+            status: request.status,
+            took_ms: request.took_ms,
             texts: texts.map(|text| text.len() as u16),
         });
     }
@@ -157,7 +157,7 @@ impl Counters {
     pub fn start_request<'a>(&'a self, app: &'a AppId) -> InFlightGuard<'a> {
         let all = &mut self.state().in_flight;
         match all.get_mut(app) {
-            Some(own) => own.add(1),
+            Some(in_flight) => in_flight.add(1),
             None => {
                 let (changed, before) = (Instant::now(), Duration::ZERO);
                 all.insert(app.clone(), InFlight { requests: 1, changed, before });
@@ -167,37 +167,37 @@ impl Counters {
     }
 
     /// Records a completed request.
-    pub fn record(&self, answered: &CompletedRequest<'_>) {
+    pub fn record(&self, request: &CompletedRequest<'_>) {
         let mut counted = self.state();
-        if let Some(app) = answered.app {
+        if let Some(app) = request.app {
             if !counted.apps.contains_key(app) {
                 let latency = vec![0; LATENCY_BUCKETS];
                 counted.apps.insert(app.clone(), AppTraffic { latency, ..AppTraffic::default() });
             }
             if let Some(traffic) = counted.apps.get_mut(app) {
                 traffic.requests += 1;
-                traffic.errors += u64::from(answered.status >= 500);
-                traffic.total_ms += answered.took_ms;
-                let place = answered.took_ms.max(1).next_power_of_two().trailing_zeros() as usize;
-                traffic.latency[place.min(LATENCY_BUCKETS - 1)] += 1;
+                traffic.errors += u64::from(request.status >= 500);
+                traffic.total_ms += request.took_ms;
+                let bucket = request.took_ms.max(1).next_power_of_two().trailing_zeros() as usize;
+                traffic.latency[bucket.min(LATENCY_BUCKETS - 1)] += 1;
             }
         }
-        counted.log.push(answered);
+        counted.log.push(request);
     }
 
     /// Drops the counters of deleted apps.
     pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
         let mut counted = self.state();
         counted.apps.retain(|app, _| is_there(app));
-        counted.in_flight.retain(|app, own| own.requests > 0 || is_there(app));
+        counted.in_flight.retain(|app, in_flight| in_flight.requests > 0 || is_there(app));
     }
 
     /// Returns the metrics, including the access log only if `with_log` is set.
     pub fn report(&self, with_log: bool) -> Traffic {
         let counted = self.state();
         let (mut apps, now) = (counted.apps.clone(), Instant::now());
-        for (app, own) in &counted.in_flight {
-            let ms = u64::try_from(own.total(now).as_millis()).ok();
+        for (app, in_flight) in &counted.in_flight {
+            let ms = u64::try_from(in_flight.total(now).as_millis()).ok();
             apps.entry(app.clone()).or_default().under_way_ms = ms;
         }
         Traffic {
@@ -252,11 +252,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn in_flight_requests_are_counted() {
         let (counters, web) = (Counters::new(), AppId::new("/web"));
-        let mut asking = vec![counters.start_request(&web), counters.start_request(&web)];
+        let mut in_flight = vec![counters.start_request(&web), counters.start_request(&web)];
         for expected in [2000, 3000, 3000] {
             tokio::time::advance(Duration::from_secs(1)).await;
             assert_eq!(counters.report(false).apps[&web].under_way_ms, Some(expected));
-            asking.pop();
+            in_flight.pop();
         }
     }
 }

@@ -28,11 +28,11 @@ fn service(port: ServicePort, tasks: &[([u8; 4], u16)]) -> Service {
     Service { ports: vec![port], backends: tasks.iter().map(backend).collect() }
 }
 
-fn plan(services: Vec<Service>, machine: &NodeNetwork, in_use: &HostObservation) -> Plan {
+fn plan(services: Vec<Service>, node_network: &NodeNetwork, in_use: &HostObservation) -> Plan {
     let id = |at| AppId::new(format!("/{at}"));
-    let services = services.into_iter().enumerate().map(|(at, one)| (id(at), one.into()));
+    let services = services.into_iter().enumerate().map(|(at, service)| (id(at), service.into()));
     let table = ServiceTable { services: services.collect(), ..<_>::default() };
-    Plan::of(&table, machine, in_use)
+    Plan::of(&table, node_network, in_use)
 }
 
 fn servers(plan: &Plan, port: u16) -> Option<Vec<String>> {
@@ -59,8 +59,8 @@ fn a_port_routes_only_to_task_ports_on_this_node() {
     let want = ["10.0.0.2:31005", "10.228.0.2:80", "10.0.0.1:31002"].map(String::from);
     assert_eq!(servers(&found, 80), Some(want.to_vec()));
 
-    let alone = NodeNetwork { reach: None, ..local_node() };
-    let found = plan(vec![service(tcp(80), &tasks[4..])], &alone, &HostObservation::default());
+    let standalone = NodeNetwork { reach: None, ..local_node() };
+    let found = plan(vec![service(tcp(80), &tasks[4..])], &standalone, &HostObservation::default());
     assert_eq!(servers(&found, 80), Some(vec!["127.0.0.1:31002".to_string()]));
 }
 
@@ -69,18 +69,18 @@ fn host_ports_in_use_are_not_taken_over() {
     let in_use =
         HostObservation { tcp: [22].into(), udp: [10_001].into(), ..HostObservation::default() };
     let of = |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
-    let away = [([10, 0, 0, 2], 31_005)];
-    for (port, answers) in [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
+    let remote = [([10, 0, 0, 2], 31_005)];
+    for (port, is_served) in [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
     {
-        let plan = of(port, &away);
-        assert_eq!(servers(&plan, port).is_some(), answers, "{port}");
-        assert_eq!(plan.occupied.contains(&port), !answers, "{port}");
+        let plan = of(port, &remote);
+        assert_eq!(servers(&plan, port).is_some(), is_served, "{port}");
+        assert_eq!(plan.occupied.contains(&port), !is_served, "{port}");
     }
     // The app's own task holds the port on this node, so there is no conflict.
-    let own = of(8000, &[(HERE, 8000)]);
-    assert!(servers(&own, 8000).is_none() && own.occupied.is_empty());
+    let local = of(8000, &[(HERE, 8000)]);
+    assert!(servers(&local, 8000).is_none() && local.occupied.is_empty());
     let off = NodeNetwork { services: None, ..local_node() };
-    let plan = plan(vec![service(tcp(80), &away)], &off, &in_use);
+    let plan = plan(vec![service(tcp(80), &remote)], &off, &in_use);
     assert_eq!(plan, Plan::default());
 }
 
@@ -97,8 +97,8 @@ fn labels_and_settings_limit_port_exposure() {
         (Network, Cluster, Some(Cluster)),
         (Nobody, Network, None),
     ] {
-        let machine = NodeNetwork { open_to: setting, ..local_node() };
-        let plan = plan(vec![service(port(label), &[])], &machine, &HostObservation::default());
+        let node_network = NodeNetwork { open_to: setting, ..local_node() };
+        let plan = plan(vec![service(port(label), &[])], &node_network, &HostObservation::default());
         let found = plan.ports.get(&(Transport::Tcp, 80)).map(|target| target.options.open_to);
         assert_eq!(found, want);
     }
@@ -118,9 +118,9 @@ fn a_virtual_address_adds_a_port_that_apps_can_share() {
         ),
     ];
     let plan = plan(services, &local_node(), &HostObservation::default());
-    let one = |server: &str| Some(vec![server.to_string()]);
-    assert_eq!(servers(&plan, 10_000), one("10.0.0.2:31005"));
-    assert_eq!(servers(&plan, 10_001), one("10.0.0.3:31006"));
+    let single = |server: &str| Some(vec![server.to_string()]);
+    assert_eq!(servers(&plan, 10_000), single("10.0.0.2:31005"));
+    assert_eq!(servers(&plan, 10_001), single("10.0.0.3:31006"));
     let both = ["10.0.0.2:31005", "10.0.0.3:31006"].map(String::from).to_vec();
     assert_eq!(servers(&plan, 5432), Some(both));
 }
@@ -130,8 +130,8 @@ fn unreachable_nodes_are_skipped_unless_all_are_unreachable() {
     let tasks = [([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)];
     let found = |silent: &[u8]| {
         let silent = silent.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect();
-        let seen = HostObservation { unreachable: silent, ..HostObservation::default() };
-        servers(&plan(vec![service(tcp(80), &tasks)], &local_node(), &seen), 80)
+        let observed = HostObservation { unreachable: silent, ..HostObservation::default() };
+        servers(&plan(vec![service(tcp(80), &tasks)], &local_node(), &observed), 80)
             .map(|all| all.len())
     };
     assert_eq!([found(&[]), found(&[2]), found(&[2, 3])], [Some(2), Some(1), Some(2)]);
@@ -141,10 +141,10 @@ fn unreachable_nodes_are_skipped_unless_all_are_unreachable() {
 fn a_starting_backend_is_preferred_to_a_ready_one_that_is_unreachable() {
     let mut service = service(tcp(80), &[([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)]);
     service.backends[0].readiness = Readiness::Starting;
-    let seen = HostObservation {
+    let observed = HostObservation {
         unreachable: [IpAddr::from([10, 0, 0, 3])].into(),
         ..HostObservation::default()
     };
-    let plan = plan(vec![service], &local_node(), &seen);
+    let plan = plan(vec![service], &local_node(), &observed);
     assert_eq!(servers(&plan, 80), Some(vec!["10.0.0.2:31005".to_string()]));
 }

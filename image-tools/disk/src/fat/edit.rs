@@ -90,9 +90,9 @@ impl<D: Read + Write + Seek> Editor<D> {
             }
             None => {
                 let name = path.rsplit('/').next().unwrap_or_default();
-                let mut taken =
+                let mut short_names =
                     entry::read(&directory.bytes).into_iter().map(|found| found.short).collect();
-                let name = Name::new(name, &mut taken)?;
+                let name = Name::new(name, &mut short_names)?;
                 self.insert(&mut directory, &name.entries(false, first, size))?;
             }
         }
@@ -143,7 +143,7 @@ impl<D: Read + Write + Seek> Editor<D> {
 
     fn insert(&mut self, directory: &mut Directory, entries: &[u8]) -> Result<(), FatError> {
         let used = directory.bytes.chunks_exact(ENTRY).position(|entry| entry[0] == 0);
-        let at = used.map_or(directory.bytes.len(), |place| place * ENTRY);
+        let at = used.map_or(directory.bytes.len(), |index| index * ENTRY);
         // There may be old data after the last entry, which must not be read as further entries.
         let end = at + entries.len();
         let more = (end as u64).saturating_sub(directory.bytes.len() as u64);
@@ -152,8 +152,8 @@ impl<D: Read + Write + Seek> Editor<D> {
             let last = *directory.clusters.last().expect("a directory has a cluster");
             self.table[last as usize] = clusters[0];
             directory.clusters.extend(clusters);
-            let whole = directory.clusters.len() * self.geometry.cluster_bytes() as usize;
-            directory.bytes.resize(whole, 0);
+            let total_bytes = directory.clusters.len() * self.geometry.cluster_bytes() as usize;
+            directory.bytes.resize(total_bytes, 0);
         }
         directory.bytes[at..end].copy_from_slice(entries);
         if let Some(after) = directory.bytes.get_mut(end..) {
@@ -202,13 +202,13 @@ impl<D: Read + Write + Seek> Editor<D> {
     }
 
     fn allocate(&mut self, bytes: u64) -> Result<Vec<u32>, FatError> {
-        let wanted = bytes.div_ceil(self.geometry.cluster_bytes()) as usize;
+        let cluster_count = bytes.div_ceil(self.geometry.cluster_bytes()) as usize;
         let free = self.table.iter().enumerate().skip(FIRST_CLUSTER as usize);
         let free = free.filter(|(_, entry)| *entry & CLUSTER_BITS == 0);
-        let clusters: Vec<u32> = free.map(|(cluster, _)| cluster as u32).take(wanted).collect();
-        if clusters.len() < wanted {
+        let clusters: Vec<u32> = free.map(|(cluster, _)| cluster as u32).take(cluster_count).collect();
+        if clusters.len() < cluster_count {
             return Err(FatError::Full(
-                (wanted - clusters.len()) as u64 * self.geometry.cluster_bytes(),
+                (cluster_count - clusters.len()) as u64 * self.geometry.cluster_bytes(),
             ));
         }
         for pair in clusters.windows(2) {

@@ -28,8 +28,8 @@ pub struct Name {
 }
 
 impl Name {
-    /// Generates a short name that is unique in the directory and adds it to `taken`.
-    pub fn new(long: &str, taken: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
+    /// Generates a short name that is unique in the directory and adds it to `used`.
+    pub fn new(long: &str, used: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
         let bad = || FatError::Name(long.into());
         let forbidden = |c: char| c.is_control() || "\"*/:<>?\\|".contains(c);
         let units = long.encode_utf16().count();
@@ -43,7 +43,7 @@ impl Name {
         let exact = join(&stem, &extension);
         let fits = stem.len() <= 8 && extension.len() <= 3 && !stem.is_empty();
         let short =
-            if fits && display_name(&exact).eq_ignore_ascii_case(long) && taken.insert(exact) {
+            if fits && display_name(&exact).eq_ignore_ascii_case(long) && used.insert(exact) {
                 exact
             } else {
                 let numbered = |number: u32| {
@@ -51,7 +51,7 @@ impl Name {
                     let stem = &stem[..stem.len().min(8 - tail.len())];
                     join(&format!("{stem}{tail}"), &extension)
                 };
-                (1..=NUMBER_MAX).map(numbered).find(|short| taken.insert(*short)).ok_or_else(bad)?
+                (1..=NUMBER_MAX).map(numbered).find(|short| used.insert(*short)).ok_or_else(bad)?
             };
         Ok(Name { long: long.into(), short })
     }
@@ -69,8 +69,8 @@ impl Name {
             let parts: Vec<_> = units.chunks(LONG_UNITS).enumerate().collect();
             for (index, part) in parts.iter().rev() {
                 let last = if index + 1 == parts.len() { LAST_LONG } else { 0 };
-                let order = (index + 1) as u8 | last;
-                entries.extend_from_slice(&long_entry(order, part, checksum(&self.short)));
+                let ordinal = (index + 1) as u8 | last;
+                entries.extend_from_slice(&long_entry(ordinal, part, checksum(&self.short)));
             }
         }
         let attributes = if directory { DIRECTORY } else { ARCHIVE };
@@ -81,18 +81,18 @@ impl Name {
 
 /// Replaces characters that are invalid in a short name with `_`, and removes dots and spaces.
 fn short_part(text: &str) -> String {
-    let kept = text.chars().filter(|c| *c != '.' && *c != ' ');
+    let filtered = text.chars().filter(|c| *c != '.' && *c != ' ');
     let allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'()-@^_`{}~".contains(c);
-    kept.map(|c| if allowed(c) { c.to_ascii_uppercase() } else { '_' }).collect()
+    filtered.map(|c| if allowed(c) { c.to_ascii_uppercase() } else { '_' }).collect()
 }
 
 fn join(stem: &str, extension: &str) -> [u8; 11] {
     let mut short = [b' '; 11];
-    for (place, byte) in short[..8].iter_mut().zip(stem.bytes()) {
-        *place = byte;
+    for (slot, byte) in short[..8].iter_mut().zip(stem.bytes()) {
+        *slot = byte;
     }
-    for (place, byte) in short[8..].iter_mut().zip(extension.bytes()) {
-        *place = byte;
+    for (slot, byte) in short[8..].iter_mut().zip(extension.bytes()) {
+        *slot = byte;
     }
     short
 }
@@ -108,9 +108,9 @@ fn checksum(short: &[u8; 11]) -> u8 {
     short.iter().fold(0, |sum: u8, byte| sum.rotate_right(1).wrapping_add(*byte))
 }
 
-fn long_entry(order: u8, units: &[u16], checksum: u8) -> [u8; ENTRY] {
+fn long_entry(ordinal: u8, units: &[u16], checksum: u8) -> [u8; ENTRY] {
     let mut entry = [0; ENTRY];
-    (entry[0], entry[11], entry[13]) = (order, LONG, checksum);
+    (entry[0], entry[11], entry[13]) = (ordinal, LONG, checksum);
     let mut units = units.iter();
     for (at, count) in LONG_NAME_OFFSETS {
         for (index, unit) in units.by_ref().take(count).enumerate() {
@@ -155,7 +155,7 @@ pub struct DirEntry {
 pub fn read(directory: &[u8]) -> Vec<DirEntry> {
     let mut found = Vec::new();
     let mut long: Vec<&[u8]> = Vec::new();
-    for (place, entry) in directory.chunks_exact(ENTRY).enumerate() {
+    for (index, entry) in directory.chunks_exact(ENTRY).enumerate() {
         match (entry[0], entry[11]) {
             (0, _) => break,
             (REMOVED, _) => long.clear(),
@@ -163,7 +163,7 @@ pub fn read(directory: &[u8]) -> Vec<DirEntry> {
             (b'.', _) => long.clear(),
             (_, attributes) => {
                 if attributes & LABEL == 0 {
-                    found.push(parse_entry(entry, place, &long));
+                    found.push(parse_entry(entry, index, &long));
                 }
                 long.clear();
             }
@@ -172,7 +172,7 @@ pub fn read(directory: &[u8]) -> Vec<DirEntry> {
     found
 }
 
-fn parse_entry(entry: &[u8], place: usize, long: &[&[u8]]) -> DirEntry {
+fn parse_entry(entry: &[u8], entry_index: usize, long: &[&[u8]]) -> DirEntry {
     let half = |at: usize| u32::from(u16::from_le_bytes([entry[at], entry[at + 1]]));
     let short: [u8; 11] = entry[..11].try_into().expect("eleven bytes were taken");
     let belongs = !long.is_empty() && long.iter().all(|part| part[13] == checksum(&short));
@@ -192,6 +192,6 @@ fn parse_entry(entry: &[u8], place: usize, long: &[&[u8]]) -> DirEntry {
         directory: entry[11] & DIRECTORY != 0,
         cluster: (half(20) << 16 | half(26)) & super::CLUSTER_BITS,
         bytes: half(28) | half(30) << 16,
-        index: place,
+        index: entry_index,
     }
 }

@@ -90,12 +90,12 @@ impl Geometry {
     /// Parses the geometry from the boot sector.
     fn parse(sector: &[u8; SECTOR]) -> Result<Geometry, FatError> {
         let half = |at: usize| u32::from(u16::from_le_bytes([sector[at], sector[at + 1]]));
-        let whole = |at: usize| half(at) | half(at + 2) << 16;
+        let read_u32 = |at: usize| half(at) | half(at + 2) << 16;
         let fat32 = sector[510..] == [0x55, 0xaa] && half(11) as usize == SECTOR && half(22) == 0;
         let geometry = Geometry {
-            sectors: whole(32),
+            sectors: read_u32(32),
             reserved: half(14),
-            table: whole(36),
+            table: read_u32(36),
             tables: u32::from(sector[16]),
             cluster: u32::from(sector[13]),
         };
@@ -104,7 +104,7 @@ impl Geometry {
             && geometry.tables > 0
             && u64::from(geometry.data()) < u64::from(geometry.sectors)
             && u64::from(geometry.table) * SECTOR as u64 / 4 >= u64::from(geometry.clusters());
-        if fat32 && sound && whole(44) == FIRST_CLUSTER {
+        if fat32 && sound && read_u32(44) == FIRST_CLUSTER {
             Ok(geometry)
         } else {
             Err(FatError::NotFat)

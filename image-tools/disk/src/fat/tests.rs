@@ -15,8 +15,8 @@ fn check(path: &Path) {
     let output =
         Command::new("fsck.vfat").env("PATH", path_with).arg("-n").arg("-v").arg(path).output();
     let output = output.expect("fsck.vfat (package dosfstools) is installed by make test");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
 }
 
 fn files() -> BTreeMap<String, Vec<u8>> {
@@ -78,16 +78,16 @@ fn written_volumes_pass_fsck_and_read_back() {
 #[test]
 fn volumes_are_reproducible_and_the_used_prefix_is_sufficient() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, two) = (dir.path().join("1"), dir.path().join("2"));
-    let written = write(&one, 0, 64 * MIB);
+    let (first, two) = (dir.path().join("1"), dir.path().join("2"));
+    let written = write(&first, 0, 64 * MIB);
     assert_eq!(write(&two, 0, 64 * MIB), written);
-    let whole = std::fs::read(&one).unwrap();
-    assert!(whole == std::fs::read(&two).unwrap());
+    let contents = std::fs::read(&first).unwrap();
+    assert!(contents == std::fs::read(&two).unwrap());
     // When a slot had other content before, only the used part is written.
     let mut slot = File::create(&two).unwrap();
     slot.write_all(&vec![0xaa; 64 << 20]).unwrap();
     slot.seek(SeekFrom::Start(0)).unwrap();
-    slot.write_all(&whole[..written.used as usize]).unwrap();
+    slot.write_all(&contents[..written.used as usize]).unwrap();
     drop(slot);
     check(&two);
     assert!(open(&two, 0).read("bramble.toml").is_ok());
@@ -122,9 +122,9 @@ fn files_are_replaced_and_added() {
     let mut disk = File::open(&path).unwrap();
     disk.seek(SeekFrom::Start(start)).unwrap();
     disk.read_to_end(&mut part).unwrap();
-    let alone = dir.path().join("alone");
-    std::fs::write(&alone, part).unwrap();
-    check(&alone);
+    let partition_path = dir.path().join("alone");
+    std::fs::write(&partition_path, part).unwrap();
+    check(&partition_path);
     let mut editor = open(&path, start);
     for (name, content) in expected {
         assert!(editor.read(&name).unwrap() == content, "{name}");

@@ -153,8 +153,8 @@ fn children<'a>(within: &str, files: &[(&'a str, &'a Content)]) -> Children<'a> 
 }
 
 fn names<'a>(children: &Children<'a>) -> Result<Vec<Name>, FatError> {
-    let mut taken = BTreeSet::new();
-    children.keys().map(|name| Name::new(name, &mut taken)).collect()
+    let mut used = BTreeSet::new();
+    children.keys().map(|name| Name::new(name, &mut used)).collect()
 }
 
 fn directory_bytes(within: &str, files: &[(&str, &Content)]) -> Result<u64, FatError> {
@@ -181,8 +181,8 @@ fn place<'a>(
             }
             _ => {
                 let below = format!("{path}/");
-                let own = 2 * entry::ENTRY as u64 + directory_bytes(&below, &inside)?;
-                let cluster = allocate(next, own, geometry);
+                let size = 2 * entry::ENTRY as u64 + directory_bytes(&below, &inside)?;
+                let cluster = allocate(next, size, geometry);
                 let kind = Kind::Directory(place(&below, &inside, next, geometry)?);
                 AllocatedEntry { name, cluster, bytes: 0, kind }
             }
@@ -193,9 +193,9 @@ fn place<'a>(
 }
 
 fn entries_of(placed: &[AllocatedEntry<'_>]) -> Vec<u8> {
-    let entries = placed.iter().flat_map(|one| {
-        let directory = matches!(one.kind, Kind::Directory(_));
-        one.name.entries(directory, one.cluster, one.bytes as u32)
+    let entries = placed.iter().flat_map(|item| {
+        let directory = matches!(item.kind, Kind::Directory(_));
+        item.name.entries(directory, item.cluster, item.bytes as u32)
     });
     entries.collect()
 }
@@ -209,18 +209,18 @@ struct Writer<'d, D> {
 
 impl<D: Write + Seek> Writer<'_, D> {
     fn contents(&mut self, placed: &[AllocatedEntry<'_>], parent: u32) -> Result<(), FatError> {
-        for one in placed {
-            match &one.kind {
-                Kind::File(path, content) => self.file(path, one, content)?,
+        for item in placed {
+            match &item.kind {
+                Kind::File(path, content) => self.file(path, item, content)?,
                 Kind::Directory(inside) => {
                     let dot = |name: &[u8; 11], cluster| {
                         entry::short_entry(name, entry::DIRECTORY, cluster, 0)
                     };
-                    let mut entries = dot(b".          ", one.cluster).to_vec();
+                    let mut entries = dot(b".          ", item.cluster).to_vec();
                     entries.extend_from_slice(&dot(b"..         ", parent));
                     entries.extend(entries_of(inside));
-                    self.directory(one.cluster, entries)?;
-                    self.contents(inside, one.cluster)?;
+                    self.directory(item.cluster, entries)?;
+                    self.contents(inside, item.cluster)?;
                 }
             }
         }
@@ -228,8 +228,8 @@ impl<D: Write + Seek> Writer<'_, D> {
     }
 
     fn directory(&mut self, cluster: u32, mut entries: Vec<u8>) -> Result<(), FatError> {
-        let whole = entries.len().next_multiple_of(self.geometry.cluster_bytes() as usize);
-        entries.resize(whole, 0);
+        let padded_len = entries.len().next_multiple_of(self.geometry.cluster_bytes() as usize);
+        entries.resize(padded_len, 0);
         self.seek(self.geometry.position(cluster))?;
         self.disk.write_all(&entries)?;
         self.chain(cluster, entries.len() as u64);
@@ -239,22 +239,22 @@ impl<D: Write + Seek> Writer<'_, D> {
     fn file(
         &mut self,
         path: &str,
-        one: &AllocatedEntry<'_>,
+        item: &AllocatedEntry<'_>,
         content: &Content,
     ) -> Result<(), FatError> {
-        if one.bytes == 0 {
+        if item.bytes == 0 {
             return Ok(());
         }
-        self.seek(self.geometry.position(one.cluster))?;
-        let found = io::copy(&mut content.reader()?.take(one.bytes + 1), self.disk)?;
-        if found != one.bytes {
-            let announced = one.bytes;
+        self.seek(self.geometry.position(item.cluster))?;
+        let found = io::copy(&mut content.reader()?.take(item.bytes + 1), self.disk)?;
+        if found != item.bytes {
+            let announced = item.bytes;
             return Err(FatError::Changed { path: path.into(), announced, found });
         }
         // Zero the rest of the cluster, so that stale disk data cannot leak into the image.
         let rest = found.next_multiple_of(self.geometry.cluster_bytes()) - found;
         self.disk.write_all(&vec![0; rest as usize])?;
-        self.chain(one.cluster, one.bytes);
+        self.chain(item.cluster, item.bytes);
         Ok(())
     }
 

@@ -29,14 +29,14 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
         );
         return Err(DiskError::Refused(text));
     }
-    let own = path.canonicalize().with_context(failed_to("resolve", path))?;
+    let canonical = path.canonicalize().with_context(failed_to("resolve", path))?;
     for disk in fs::read_dir(sysfs).into_iter().flatten().flatten() {
         let backing = fs::read_to_string(disk.path().join("loop/backing_file"));
-        if backing.is_ok_and(|backing| Path::new(backing.trim_end_matches('\n')) == own) {
+        if backing.is_ok_and(|backing| Path::new(backing.trim_end_matches('\n')) == canonical) {
             let device = disk.file_name().to_string_lossy().into_owned();
             let text = format!(
                 "{} is in use as /dev/{device}. Pass that device or detach it",
-                own.display()
+                canonical.display()
             );
             return Err(DiskError::Refused(text));
         }
@@ -75,18 +75,18 @@ pub fn in_use_reason(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Opt
         let part_name = part.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let number = read(part.join("dev"));
         let mut mounted = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-        let mounted = mounted.find(|words| {
+        let mounted = mounted.find(|fields| {
             // Some file systems report their own device number, so also match on the mount source.
-            let source = words.iter().skip_while(|word| **word != "-").nth(2);
-            words.get(2).is_some_and(|word| **word == number && !number.is_empty())
+            let source = fields.iter().skip_while(|field| **field != "-").nth(2);
+            fields.get(2).is_some_and(|field| **field == number && !number.is_empty())
                 || source.is_some_and(|source| *source == format!("/dev/{part_name}"))
         });
-        if let Some(place) = mounted.and_then(|words| words.get(4).map(ToString::to_string)) {
-            return Some(match place.as_str() {
+        if let Some(mount_point) = mounted.and_then(|fields| fields.get(4).map(ToString::to_string)) {
+            return Some(match mount_point.as_str() {
                 "/" | "/boot" | "/usr" | "/var" | "/home" => {
-                    format!("holds this host's {place}. Pass the SD card device")
+                    format!("holds this host's {mount_point}. Pass the SD card device")
                 }
-                _ => format!("is in use: {part_name} is mounted at {place}. Unmount it first"),
+                _ => format!("is in use: {part_name} is mounted at {mount_point}. Unmount it first"),
             });
         }
         if swaps.lines().any(|line| line.starts_with(&format!("/dev/{part_name} "))) {

@@ -82,7 +82,7 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
     fs::write(path("cut.img"), &bytes[..cut]).unwrap();
     fs::write(path("cut.gz"), crate::initramfs::gzip(&bytes[..cut])).unwrap();
     fs::write(path("broken.gz"), &fs::read(path("x.img.gz")).unwrap()[..1000]).unwrap();
-    for (name, said) in [
+    for (name, expected) in [
         ("cut.img", "is truncated: it has"),
         ("cut.gz", "is truncated: it has"),
         ("broken.gz", "corrupt or truncated"),
@@ -90,7 +90,7 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
         let mut other = Target::open(&path("other-card")).unwrap();
         let cut = Image::open(&path(name)).unwrap();
         let error = flash(&cut, &mut other, &Changes::default(), true).unwrap_err().to_string();
-        assert!(error.contains(said), "{name}: {error}");
+        assert!(error.contains(expected), "{name}: {error}");
         let written = fs::read(path("other-card")).unwrap();
         assert!(written.iter().take(512).all(|byte| *byte == UNFINISHED), "{name}");
     }
@@ -117,23 +117,23 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
 fn files_that_are_not_node_images_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
-    let refused = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
+    let check_file = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
     fs::write(path("notes.txt"), "do not lose me").unwrap();
     assert!(
-        refused(&path("notes.txt"), dir.path())
+        check_file(&path("notes.txt"), dir.path())
             .is_err_and(|e| e.contains("is not a raw node image"))
     );
     assert!(Target::open(&path("notes.txt")).is_err());
     fs::write(path("empty"), vec![0; 4096]).unwrap();
     image(&path("x.img"));
     for good in ["absent", "empty", "x.img"] {
-        assert_eq!(refused(&path(good), dir.path()), Ok(()), "{good}");
+        assert_eq!(check_file(&path(good), dir.path()), Ok(()), "{good}");
     }
     let backing = path("sys/loop7/loop/backing_file");
     fs::create_dir_all(backing.parent().unwrap()).unwrap();
     fs::write(&backing, format!("{}\n", path("empty").canonicalize().unwrap().display())).unwrap();
-    assert!(refused(&path("empty"), &path("sys")).is_err_and(|e| e.contains("/dev/loop7")));
-    assert_eq!(refused(&path("x.img"), &path("sys")), Ok(()));
+    assert!(check_file(&path("empty"), &path("sys")).is_err_and(|e| e.contains("/dev/loop7")));
+    assert_eq!(check_file(&path("x.img"), &path("sys")), Ok(()));
 }
 
 #[test]

@@ -65,7 +65,7 @@ pub fn country(text: &str) -> Result<String, FormatHint> {
     let code = text.to_ascii_uppercase();
     match code.as_str() {
         "UK" => Err("use GB for the United Kingdom"),
-        code if COUNTRIES.split(' ').any(|known| known == code) => Ok(code.into()),
+        code if COUNTRIES.split(' ').any(|country| country == code) => Ok(code.into()),
         _ => Err("use a two-letter country code, for example \"DE\""),
     }
 }

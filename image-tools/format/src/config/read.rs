@@ -40,8 +40,8 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
     let mut text = text.strip_prefix('\u{feff}').unwrap_or(text).to_string();
     let mut complaints = Vec::new();
     if text.len() > TEXT_MAX {
-        let told = "the file is larger than 64 KiB and is ignored".into();
-        return (String::new(), vec![ConfigWarning { line: 1, text: told }]);
+        let message = "the file is larger than 64 KiB and is ignored".into();
+        return (String::new(), vec![ConfigWarning { line: 1, text: message }]);
     }
     for _ in 0..WARNINGS_MAX {
         let Err(error) = DeTable::parse(&text) else { return (text, complaints) };
@@ -56,10 +56,10 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
             end = text[end..].find("\n[").map_or(text.len(), |next| end + next);
             what = "section ignored";
         }
-        let shown: String = bad.chars().take(SHOWN_MAX).collect();
-        let shown = if is_secret(&bad) { "(redacted)".into() } else { format!("{shown:?}") };
-        let told = format!("{}: {shown}; {what}", error.message().replace('\n', " "));
-        complaints.push(ConfigWarning { line, text: told });
+        let excerpt: String = bad.chars().take(SHOWN_MAX).collect();
+        let excerpt = if is_secret(&bad) { "(redacted)".into() } else { format!("{excerpt:?}") };
+        let message = format!("{}: {excerpt}; {what}", error.message().replace('\n', " "));
+        complaints.push(ConfigWarning { line, text: message });
         let blank: String =
             text[start..end].chars().map(|c| if c == '\n' { '\n' } else { ' ' }).collect();
         if bad.is_empty() {
@@ -67,9 +67,9 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
         }
         text.replace_range(start..end, &blank);
     }
-    let told = "the rest of the file is not valid TOML and is ignored".into();
+    let message = "the rest of the file is not valid TOML and is ignored".into();
     let line = complaints.last().map_or(1, |last: &ConfigWarning| last.line);
-    complaints.push(ConfigWarning { line, text: told });
+    complaints.push(ConfigWarning { line, text: message });
     (String::new(), complaints)
 }
 
@@ -188,14 +188,14 @@ impl<'a> Reader<'a> {
 
     /// Validates and returns a setting in the `[bramble]` section.
     pub fn setting(&mut self, key: &str, value: &Value<'_>) -> Option<Setting> {
-        let elsewhere = match key {
+        let hint = match key {
             "data-dir" | "run-dir" => Some("cannot be changed on a node image"),
             "name" => Some("must be set as hostname = \"..\" at the top of the file"),
             "token" => Some("must be set at the top of the file, not in [bramble]"),
             "attributes" => Some("must be set as attributes = { .. } at the top of the file"),
             _ => None,
         };
-        if let Some(text) = elsewhere {
+        if let Some(text) = hint {
             self.warn(value, format!("{} {text}", value.name));
             return None;
         }
@@ -222,14 +222,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reports an unknown key and suggests the closest known one.
-    pub fn unknown(&mut self, value: &Value<'_>, known: &[&str]) {
+    pub fn unknown(&mut self, value: &Value<'_>, valid_keys: &[&str]) {
         let key = value.name.rsplit('.').next().unwrap_or_default();
-        let near = known.iter().find(|known| distance(key, known) <= TYPO_DISTANCE_MAX);
-        let end = match near {
-            Some(near) => format!("did you mean {near}?"),
-            None => format!("valid keys: {}", known.join(", ")),
+        let suggestion = valid_keys.iter().find(|valid_keys| distance(key, valid_keys) <= TYPO_DISTANCE_MAX);
+        let hint = match suggestion {
+            Some(suggestion) => format!("did you mean {suggestion}?"),
+            None => format!("valid keys: {}", valid_keys.join(", ")),
         };
-        self.warn(value, format!("unknown key {}; {end}", value.name));
+        self.warn(value, format!("unknown key {}; {hint}", value.name));
     }
 
     pub fn warn(&mut self, value: &Value<'_>, text: String) {

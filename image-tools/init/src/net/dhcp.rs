@@ -80,11 +80,11 @@ pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     }
     let name = format!("hostname:{hostname}");
     // Send six requests in 12 seconds, pause for 20 seconds, and repeat forever.
-    let words = [
+    let args = [
         BUSYBOX, "udhcpc", "-f", "-i", interface, "-s", EVENT, "-x", &name, "-t", "6", "-T", "2",
         "-A", "20", "-O", "ntpsrv",
     ];
-    words.map(String::from).to_vec()
+    args.map(String::from).to_vec()
 }
 
 /// Handles a udhcpc event. `event` is the hook's first argument, and the lease is in the
@@ -111,14 +111,14 @@ pub fn event(event: &str) -> i32 {
 fn parse(variable: impl Fn(&str) -> Option<String>) -> Lease {
     let list = |name: &str| -> Vec<IpAddr> {
         let text = variable(name).unwrap_or_default();
-        text.split_ascii_whitespace().filter_map(|word| word.parse().ok()).collect()
+        text.split_ascii_whitespace().filter_map(|token| token.parse().ok()).collect()
     };
     let address = variable("ip").and_then(|text| text.parse().ok());
     let prefix = variable("mask").and_then(|text| text.parse().ok()).unwrap_or(24);
     let router = variable("router").unwrap_or_default();
     Lease {
         address: address.map(|address| (address, prefix)),
-        gateway: router.split_ascii_whitespace().find_map(|word| word.parse().ok()),
+        gateway: router.split_ascii_whitespace().find_map(|token| token.parse().ok()),
         dns: list("dns"),
         ntp: list("ntpsrv"),
         own: false,

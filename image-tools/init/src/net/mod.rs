@@ -51,21 +51,21 @@ impl Network {
 
     /// Sets up new interfaces and stops the services of removed ones.
     pub fn reconcile(&mut self, config: &NodeConfig, hostname: &str, services: &mut Services) {
-        let here = physical_interfaces();
-        for gone in self.known.difference(&here).cloned().collect::<Vec<_>>() {
-            self.known.remove(&gone);
-            services.remove(&format!("dhcp {gone}"));
-            services.remove(&format!("wifi {gone}"));
-            self.wifi_started_at.remove(&gone);
-            let _ = fs::remove_file(Path::new(STATE_DIR).join(&gone));
-            if self.static_interface.as_ref() == Some(&gone) {
+        let present = physical_interfaces();
+        for removed in self.known.difference(&present).cloned().collect::<Vec<_>>() {
+            self.known.remove(&removed);
+            services.remove(&format!("dhcp {removed}"));
+            services.remove(&format!("wifi {removed}"));
+            self.wifi_started_at.remove(&removed);
+            let _ = fs::remove_file(Path::new(STATE_DIR).join(&removed));
+            if self.static_interface.as_ref() == Some(&removed) {
                 self.static_interface = None;
             }
-            log(&format!("{gone}: interface removed"));
+            log(&format!("{removed}: interface removed"));
         }
-        for card in here.difference(&self.known.clone()) {
-            self.known.insert(card.clone());
-            self.set_up(card, config, hostname, services);
+        for interface in present.difference(&self.known.clone()) {
+            self.known.insert(interface.clone());
+            self.set_up(interface, config, hostname, services);
         }
     }
 
@@ -73,12 +73,12 @@ impl Network {
     /// udhcpc would not check until half the lease has passed. Without a response, udhcpc restarts
     /// discovery.
     pub fn renew(&mut self, services: &Services) {
-        for card in &self.known {
-            let changes = carrier_changes(card);
-            let before = self.changes.insert(card.clone(), changes);
+        for interface in &self.known {
+            let changes = carrier_changes(interface);
+            let before = self.changes.insert(interface.clone(), changes);
             if before.is_some_and(|before| before != changes)
-                && has_carrier(card)
-                && let Some(client) = services.pid(&format!("dhcp {card}"))
+                && has_carrier(interface)
+                && let Some(client) = services.pid(&format!("dhcp {interface}"))
             {
                 let _ = kill(client, Signal::SIGUSR1);
             }
@@ -91,57 +91,57 @@ impl Network {
         let lost = |(radio, since): &(&String, &Instant)| {
             since.elapsed() >= WIFI_CONNECT_TIMEOUT && !has_carrier(radio)
         };
-        let told = |(radio, _): (&String, &Instant)| {
+        let to_message = |(radio, _): (&String, &Instant)| {
             let name = &wifi.ssid;
             format!("{radio} is not connected to \"{name}\". Check ssid, password and country")
         };
-        self.wifi_started_at.iter().filter(lost).map(told).collect()
+        self.wifi_started_at.iter().filter(lost).map(to_message).collect()
     }
 
-    fn set_up(&mut self, card: &str, config: &NodeConfig, hostname: &str, services: &mut Services) {
-        if is_wifi(card) {
+    fn set_up(&mut self, interface_name: &str, config: &NodeConfig, hostname: &str, services: &mut Services) {
+        if is_wifi(interface_name) {
             let Some(wifi) = &config.wifi else { return };
-            match wifi::supplicant(card, wifi) {
+            match wifi::supplicant(interface_name, wifi) {
                 Ok(command) => {
-                    let wifi = ServiceSpec::background(&format!("wifi {card}"), command);
+                    let wifi = ServiceSpec::background(&format!("wifi {interface_name}"), command);
                     services.add(ServiceSpec { logged: true, ..wifi });
-                    self.wifi_started_at.insert(card.into(), Instant::now());
+                    self.wifi_started_at.insert(interface_name.into(), Instant::now());
                 }
                 Err(reason) => return self.warnings.push(reason),
             }
         }
-        if let Err(error) = netlink::up(card) {
-            log(&format!("{card}: {error}"));
+        if let Err(error) = netlink::up(interface_name) {
+            log(&format!("{interface_name}: {error}"));
         }
-        if is_wifi(card) {
+        if is_wifi(interface_name) {
             // The driver accepts this only while the interface is up.
             let iw =
-                ServiceSpec::background(&format!("iw {card}"), wifi::disable_power_saving(card));
+                ServiceSpec::background(&format!("iw {interface_name}"), wifi::disable_power_saving(interface_name));
             services.add(ServiceSpec { once: true, logged: true, ..iw });
         }
         // If Wi-Fi is configured, the static address goes to the Wi-Fi interface unless the
         // settings name another.
-        let place = match &config.network.interface {
-            Some(interface) => card == interface,
-            None => is_wifi(card) == config.wifi.is_some(),
+        let is_static_interface = match &config.network.interface {
+            Some(interface) => interface_name == interface,
+            None => is_wifi(interface_name) == config.wifi.is_some(),
         };
         match config.network.address {
-            Some(address) if place && self.static_interface.is_none() => {
-                self.static_interface = Some(card.into());
+            Some(address) if is_static_interface && self.static_interface.is_none() => {
+                self.static_interface = Some(interface_name.into());
                 let lease = Lease {
                     address: Some(address),
                     gateway: config.network.gateway,
                     dns: config.network.dns.clone(),
                     ..Lease::default()
                 };
-                match dhcp::apply(card, &Lease::default(), &lease) {
-                    Ok(()) => log(&format!("{card}: {}/{}", address.0, address.1)),
-                    Err(error) => self.warnings.push(format!("{card}: {error}")),
+                match dhcp::apply(interface_name, &Lease::default(), &lease) {
+                    Ok(()) => log(&format!("{interface_name}: {}/{}", address.0, address.1)),
+                    Err(error) => self.warnings.push(format!("{interface_name}: {error}")),
                 }
             }
             _ => {
-                let command = dhcp::client(card, hostname);
-                services.add(ServiceSpec::background(&format!("dhcp {card}"), command));
+                let command = dhcp::client(interface_name, hostname);
+                services.add(ServiceSpec::background(&format!("dhcp {interface_name}"), command));
             }
         }
     }

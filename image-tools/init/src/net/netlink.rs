@@ -102,14 +102,14 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
     message.extend(0u32.to_ne_bytes());
     message.extend(body);
     send(socket.as_raw_fd(), &message, MsgFlags::empty())?;
-    let mut answer = [0; 4096];
-    let count = recv(socket.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-    parse_ack(&answer[..count])
+    let mut response = [0; 4096];
+    let count = recv(socket.as_raw_fd(), &mut response, MsgFlags::empty())?;
+    parse_ack(&response[..count])
 }
 
-fn parse_ack(answer: &[u8]) -> io::Result<()> {
-    let kind = answer.get(4..6).map(|two| u16::from_ne_bytes([two[0], two[1]]));
-    let code = answer.get(HEADER_BYTES..HEADER_BYTES + 4);
+fn parse_ack(response: &[u8]) -> io::Result<()> {
+    let kind = response.get(4..6).map(|two| u16::from_ne_bytes([two[0], two[1]]));
+    let code = response.get(HEADER_BYTES..HEADER_BYTES + 4);
     match (kind, code) {
         (Some(NLMSG_ERROR), Some(code)) => {
             match i32::from_ne_bytes([code[0], code[1], code[2], code[3]]) {

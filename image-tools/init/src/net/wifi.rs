@@ -13,8 +13,8 @@ pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
         return Err("Wi-Fi is unavailable: this image was built without wpa_supplicant".into());
     }
     write_file(CONFIG, config(wifi), 0o600);
-    let words = [SUPPLICANT, "-i", interface, "-c", CONFIG, "-D", "nl80211,wext"];
-    Ok(words.map(String::from).to_vec())
+    let args = [SUPPLICANT, "-i", interface, "-c", CONFIG, "-D", "nl80211,wext"];
+    Ok(args.map(String::from).to_vec())
 }
 
 /// Returns the command that disables power saving. The Pi's driver enables it by default, and then

@@ -13,29 +13,29 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Node {
-    pub(super) fn handle_request(&mut self, asked: PendingRequest) {
-        let refused = |error: &dyn std::error::Error| Reply::Refused(error_chain(error));
+    pub(super) fn handle_request(&mut self, pending: PendingRequest) {
+        let reject = |error: &dyn std::error::Error| Reply::Refused(error_chain(error));
         let busy = self.staging.load(Ordering::SeqCst);
-        let reply = match asked.request {
+        let reply = match pending.request {
             Request::Slots => Reply::Slots(self.slots.status(busy)),
-            Request::Stage { .. } | Request::Try { .. } if busy => refused(&SlotError::Busy),
+            Request::Stage { .. } | Request::Try { .. } if busy => reject(&SlotError::Busy),
             Request::Stage { ref path } => {
                 let path = PathBuf::from(path);
-                return self.stage(path, asked);
+                return self.stage(path, pending);
             }
-            Request::Try { alone, drained } => match self.slots.try_spare() {
+            Request::Try { alone: standalone, drained } => match self.slots.try_spare() {
                 Ok(how) => {
-                    if alone {
+                    if standalone {
                         self_update::record(self.slots.running().other(), drained);
                     }
                     self.pending_shutdown = Some(how);
                     Reply::Done
                 }
-                Err(error) => refused(&error),
+                Err(error) => reject(&error),
             },
             Request::Confirm => match self.slots.confirm() {
                 Ok(()) => Reply::Done,
-                Err(error) => refused(&error),
+                Err(error) => reject(&error),
             },
             Request::Reboot => {
                 self.pending_shutdown = Some(ShutdownMode::Reboot);
@@ -47,26 +47,26 @@ impl Node {
             }
         };
         // The client may have disconnected.
-        let _ = asked.reply.send(reply);
+        let _ = pending.reply.send(reply);
     }
 
     /// Writes the spare slot on a background thread, because SD cards can be slow.
-    fn stage(&mut self, path: PathBuf, asked: PendingRequest) {
+    fn stage(&mut self, path: PathBuf, pending: PendingRequest) {
         if let Err(error) = self.slots.free_spare() {
-            let _ = asked.reply.send(Reply::Refused(error_chain(&error)));
+            let _ = pending.reply.send(Reply::Refused(error_chain(&error)));
             return;
         }
         let (device, board) = (self.slots.spare_device(), self.slots.board().to_string());
         let staging = Arc::clone(&self.staging);
         staging.store(true, Ordering::SeqCst);
-        let reply = asked.reply.clone();
+        let reply = pending.reply.clone();
         let write = move || {
             // At normal priority, the write would slow bramble down, and a busy node could become
             // unreachable.
             if let Err(error) = sys::lower_priority() {
                 log(&format!("failed to lower the priority of the update writer: {error}"));
             }
-            let answer = match update::write(&path, &device, &board) {
+            let response = match update::write(&path, &device, &board) {
                 Ok(version) => {
                     log(&format!("wrote {version} to the spare slot"));
                     Reply::Done
@@ -74,7 +74,7 @@ impl Node {
                 Err(error) => Reply::Refused(error_chain(&error)),
             };
             staging.store(false, Ordering::SeqCst);
-            let _ = asked.reply.send(answer);
+            let _ = pending.reply.send(response);
         };
         if let Err(error) = std::thread::Builder::new().stack_size(128 << 10).spawn(write) {
             self.staging.store(false, Ordering::SeqCst);

@@ -85,7 +85,7 @@ impl Node {
             Err(reason) => complaints.push(reason),
         }
         let (wake, wakes) = io::pipe()?;
-        let asked = control::listen(wakes)?;
+        let requests = control::listen(wakes)?;
         clock::start_sync();
         Ok(Node {
             config: settings.config,
@@ -106,7 +106,7 @@ impl Node {
             staging: Arc::default(),
             signals,
             events,
-            requests: asked,
+            requests: requests,
             wake,
             pending_shutdown: None,
         })
@@ -115,13 +115,13 @@ impl Node {
 
 /// Sets and returns the node's hostname.
 fn name(settings: &Settings, complaints: &mut Vec<String>) -> String {
-    let machine = MachineId::load_or_create();
-    if machine.moved {
+    let machine_id = MachineId::load_or_create();
+    if machine_id.moved {
         complaints.push(MOVED.into());
     }
-    let given = settings.config.hostname.clone();
-    let hostname = given.unwrap_or_else(|| identity::hostname(&machine));
-    tree::set_hostname(&hostname, &machine.id);
+    let configured = settings.config.hostname.clone();
+    let hostname = configured.unwrap_or_else(|| identity::hostname(&machine_id));
+    tree::set_hostname(&hostname, &machine_id.id);
     hostname
 }
 

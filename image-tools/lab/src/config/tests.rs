@@ -11,7 +11,7 @@ fn a_missing_key_defaults_in_every_form_of_a_machine() {
     let text = "m1:\na1: {type: agent-private, ip: 10.1.2.200}\nb0: {type: boot}\nm4: {}\n\
                 7: {aliases: [1.test]}\n";
     let machines = read(text);
-    let names: Vec<_> = machines.iter().map(|one| one.name.as_str()).collect();
+    let names: Vec<_> = machines.iter().map(|machine| machine.name.as_str()).collect();
     assert_eq!(names, ["m1", "a1", "m4", "7"]);
     let first = Machine {
         name: "m1".into(),
@@ -34,7 +34,7 @@ fn a_missing_key_defaults_in_every_form_of_a_machine() {
 fn the_example_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/VagrantConfig.yaml");
     let machines = super::read(Path::new(path)).unwrap();
-    let votes = machines.iter().filter(|one| one.kind.is_voter()).count();
+    let votes = machines.iter().filter(|machine| machine.kind.is_voter()).count();
     assert_eq!((machines.len(), votes), (6, 3));
     let p1 = machines.last().unwrap();
     assert_eq!((p1.name.as_str(), p1.kind, p1.memory_mib), ("p1", Kind::AgentPublic, 384));
@@ -68,8 +68,8 @@ fn every_mistake_is_reported_with_its_location_and_a_fix() {
         ("a: {}\na: {}", "duplicate"),
         ("a: {\n", "f.yaml"),
     ] {
-        let said = parse(text, "f.yaml").unwrap_err().to_string();
-        assert!(said.contains(want) && said.starts_with("f.yaml: "), "{text:?} says {said:?}");
+        let message = parse(text, "f.yaml").unwrap_err().to_string();
+        assert!(message.contains(want) && message.starts_with("f.yaml: "), "{text:?} says {message:?}");
     }
     let many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();
     assert!(parse(&many, "f").unwrap_err().to_string().contains("no free address for m55"));

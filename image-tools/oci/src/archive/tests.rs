@@ -59,9 +59,9 @@ fn loads_every_form_and_packing() {
         ("layout, zstd", layout(&[(name, &image)], zstd)),
     ];
     for (form, members) in forms {
-        for packing in [plain, gzip, zstd] {
+        for compress in [plain, gzip, zstd] {
             let (dir, store) = open();
-            let images = load(&store, packing(&pack(&members))).expect(form);
+            let images = load(&store, compress(&pack(&members))).expect(form);
             assert_eq!(images.len(), 1, "{form}");
             assert_eq!(images[0].reference, "docker.io/library/example:1", "{form}");
             check_sample(&store, &images[0]);
@@ -243,21 +243,21 @@ fn every_truncation_is_refused_and_leaves_nothing() {
         TestImage::new(&Platform::host().architecture, other.layers)
     };
     for members in [docker_save_old(&other, &["x"]), layout(&[("x", &other)], gzip)] {
-        let whole = pack(&members);
+        let archive = pack(&members);
         // Two blocks of zeros end an archive; one is enough to detect the end.
-        let needed = whole.len() - 1024;
+        let needed = archive.len() - 1024;
         for cut in (0..needed).step_by(509).chain([needed, needed + 511]) {
-            refused(&store, whole[..cut].to_vec());
+            refused(&store, archive[..cut].to_vec());
         }
-        for packing in [gzip, zstd] {
-            let packed = packing(&whole);
-            for cut in (0..packed.len()).step_by(packed.len() / 40).chain([packed.len() - 1]) {
-                refused(&store, packed[..cut].to_vec());
+        for compress in [gzip, zstd] {
+            let compressed = compress(&archive);
+            for cut in (0..compressed.len()).step_by(compressed.len() / 40).chain([compressed.len() - 1]) {
+                refused(&store, compressed[..cut].to_vec());
             }
         }
         // The complete archive loads, so the truncation was the only problem.
         let (_dir, fresh) = open();
-        load(&fresh, whole).unwrap();
+        load(&fresh, archive).unwrap();
     }
 }
 
@@ -315,7 +315,7 @@ fn lies_of_docker_save_archives_are_named() {
         pack(&docker_save_old(&swapped, &["x:1"]))
     };
     let flip = |data: &mut Vec<u8>| data[1024] ^= 1;
-    let named = format!("configuration {config}");
+    let config_label = format!("configuration {config}");
     check_rejected(vec![
         ("no list", without(&old, list), "not an image archive".into()),
         ("no config", without(&old, &config), "(image configuration)".into()),
@@ -325,7 +325,7 @@ fn lies_of_docker_save_archives_are_named() {
         ("layer cut between", with(&old, &layer, |d| d.truncate(512)), ", expected ".into()),
         ("layer garbage", with(&old, &layer, |d| d.fill(b'x')), "not a tar archive".into()),
         ("layers swapped", swapped, ", expected ".into()),
-        ("config changed", with(&old, &config, |d| d.push(b' ')), named),
+        ("config changed", with(&old, &config, |d| d.push(b' ')), config_label),
         ("bad name", replace(&old, list, "x:1", "X:1"), "lower case".into()),
         ("no name", replace(&old, list, "[\"x:1\"]", "null"), "no named image".into()),
         ("no images", with(&old, list, |d| *d = b"[]".to_vec()), "no images".into()),
@@ -426,8 +426,8 @@ fn an_aborted_upload_leaves_nothing() {
     }
     let (dir, store) = open();
     let before = listing(dir.path());
-    let whole = pack(&docker_save_old(&TestImage::sample(), &["x"]));
-    let lost = AbortingReader(Cursor::new(whole[..whole.len() / 2].to_vec()));
+    let archive = pack(&docker_save_old(&TestImage::sample(), &["x"]));
+    let lost = AbortingReader(Cursor::new(archive[..archive.len() / 2].to_vec()));
     let error = load_archive(&store, lost, &Naming::default(), &mut |_| {}).unwrap_err();
     assert!(chain(&error).contains("aborted"), "{error}");
     assert_eq!(listing(dir.path()), before);

@@ -33,10 +33,10 @@ impl Fixture {
         self.root.path().join("sandbox")
     }
 
-    fn extract(&self, bytes: &[u8], packing: ArchiveFormat) -> Result<(), ExtractError> {
+    fn extract(&self, bytes: &[u8], format: ArchiveFormat) -> Result<(), ExtractError> {
         let archive = self.root.path().join("archive");
         fs::write(&archive, bytes).unwrap();
-        extract(&archive, packing, &self.sandbox(), &self.stop)
+        extract(&archive, format, &self.sandbox(), &self.stop)
     }
 
     fn read(&self, name: &str) -> String {
@@ -90,7 +90,7 @@ fn zipped() -> Vec<u8> {
 #[test]
 fn the_file_name_determines_the_format() {
     use ArchiveFormat::{Tar, Zip};
-    for (name, packing) in [
+    for (name, format) in [
         ("a.tgz", Some(Tar)),
         ("a.tar.gz", Some(Tar)),
         ("a.tbz2", Some(Tar)),
@@ -103,7 +103,7 @@ fn the_file_name_determines_the_format() {
         ("zip", None),
         ("a.jar", None),
     ] {
-        assert_eq!(ArchiveFormat::of(name), packing, "{name}");
+        assert_eq!(ArchiveFormat::of(name), format, "{name}");
     }
 }
 
@@ -117,9 +117,9 @@ fn every_format_extracts_the_same_file() {
         ("xz", xz, ArchiveFormat::Tar),
         ("zip", zipped(), ArchiveFormat::Zip),
     ];
-    for (name, bytes, packing) in cases {
+    for (name, bytes, format) in cases {
         let lab = Fixture::new();
-        lab.extract(&bytes, packing).unwrap_or_else(|error| panic!("{name}: {error:?}"));
+        lab.extract(&bytes, format).unwrap_or_else(|error| panic!("{name}: {error:?}"));
         assert_eq!(lab.read("d/f"), "hello\n", "{name}");
         let found = fs::metadata(lab.sandbox().join("d/f")).unwrap();
         assert_eq!(found.permissions().mode() & 0o7000, 0, "{name}");
@@ -151,9 +151,9 @@ fn entries_cannot_escape_the_directory() {
         (up.into_inner().unwrap(), ArchiveFormat::Tar),
         (zip.finish().unwrap().into_inner(), ArchiveFormat::Zip),
     ];
-    for (bytes, packing) in cases {
+    for (bytes, format) in cases {
         let lab = Fixture::new();
-        let error = lab.extract(&bytes, packing).unwrap_err();
+        let error = lab.extract(&bytes, format).unwrap_err();
         assert!(matches!(error, ExtractError::Unpack(UnpackError::Escape { .. })), "{error:?}");
         assert_eq!(fs::read_to_string(lab.root.path().join("secret")).unwrap(), "s");
     }

@@ -203,8 +203,8 @@ impl Import {
     ) -> Result<VerifiedDocuments, ImportError> {
         let bytes = self.document(&parts.config, "configuration", source).await?;
         let config = ConfigFile::parse(&bytes).map_err(ImportError::Document)?;
-        let told = parts.layers.iter().map(|layer| &layer.diff_id);
-        if !config.rootfs.diff_ids.iter().eq(told) {
+        let declared = parts.layers.iter().map(|layer| &layer.diff_id);
+        if !config.rootfs.diff_ids.iter().eq(declared) {
             let (layers, diff_ids) = (parts.layers.len(), config.rootfs.diff_ids.len());
             return Err(ImportError::Document(DocumentError::LayerCount { layers, diff_ids }));
         }
@@ -230,8 +230,8 @@ impl Import {
             }
         }
         match self.name.digest() {
-            Some(wanted) if wanted != parts.digest() && index_digest.as_ref() != Some(wanted) => {
-                Err(ImportError::OtherImage(wanted.clone()))
+            Some(expected) if expected != parts.digest() && index_digest.as_ref() != Some(expected) => {
+                Err(ImportError::OtherImage(expected.clone()))
             }
             _ => Ok(VerifiedDocuments { config, index_digest, documents }),
         }
@@ -246,29 +246,29 @@ impl Import {
         let session = self.session.session();
         session.claim(&Object::Layer(part.diff_id.clone()));
         session.claim(&Object::Blob(part.blob.digest.clone()));
-        let held = session.store().layer_lock(&part.diff_id).lock_owned().await;
+        let guard = session.store().layer_lock(&part.diff_id).lock_owned().await;
         let layer = |blob: &Digest, unpacked_bytes| Layer {
             diff_id: part.diff_id.clone(),
             blob: blob.clone(),
             unpacked_bytes,
         };
-        let wanted = part.diff_id.clone();
-        let here = self.session.run_blocking(move |session| {
-            let bytes = session.existing_layer_size(&wanted);
-            Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&wanted))))
+        let diff_id = part.diff_id.clone();
+        let existing = self.session.run_blocking(move |session| {
+            let bytes = session.existing_layer_size(&diff_id);
+            Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&diff_id))))
         });
-        if let Some((bytes, other)) = here.await? {
+        if let Some((bytes, other)) = existing.await? {
             meter.skip(part.blob.size);
             let came = self.received().contains_key(&part.blob.digest);
             return Ok(layer(other.as_ref().filter(|_| !came).unwrap_or(&part.blob.digest), bytes));
         }
         let staged = self.blob(&part.blob, source, meter).await?;
-        let (wanted, archive) = (part.diff_id.clone(), staged.clone());
+        let (diff_id, archive) = (part.diff_id.clone(), staged.clone());
         let unpacked = self.session.run_blocking(move |session| {
             // The closure holds the lock, so that unpacking can finish even if the import is
             // dropped.
-            let _held = held;
-            let unpacked = session.unpack(&archive.path, &wanted).map_err(ImportError::from);
+            let _held = guard;
+            let unpacked = session.unpack(&archive.path, &diff_id).map_err(ImportError::from);
             if unpacked.as_ref().is_err_and(ImportError::is_corrupt) {
                 // The blob is complete but does not unpack to this layer, so discard it.
                 let _ = std::fs::remove_file(&archive.path);
@@ -354,10 +354,10 @@ fn check_one_layer_per_blob(parts: &Parts) -> Result<(), ImportError> {
 
 /// Moves a blob to its final path. The blob may already be there if a pull fetched it.
 fn publish(session: &Session, staged: &Staged) -> Result<(), StoreError> {
-    let place = session.store().path(&Object::Blob(staged.digest.clone()));
-    if !place.exists() && !staged.path.exists() {
-        let gone = io::Error::from(io::ErrorKind::NotFound);
-        return Err(failed("failed to find", &staged.path)(gone));
+    let destination = session.store().path(&Object::Blob(staged.digest.clone()));
+    if !destination.exists() && !staged.path.exists() {
+        let not_found = io::Error::from(io::ErrorKind::NotFound);
+        return Err(failed("failed to find", &staged.path)(not_found));
     }
     session.publish_blob(staged)
 }

@@ -59,8 +59,8 @@ impl BlobSource for Node {
             self.store.open_blob(blob).unwrap().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(offset)).unwrap();
-        let end = self.cut.load(Ordering::SeqCst).saturating_sub(offset);
-        file.take(end).read_to_end(&mut bytes).unwrap();
+        let limit = self.cut.load(Ordering::SeqCst).saturating_sub(offset);
+        file.take(limit).read_to_end(&mut bytes).unwrap();
         if size > 1024 {
             self.opened.lock().unwrap().push((blob.clone(), offset));
             if self.corrupt.load(Ordering::SeqCst)

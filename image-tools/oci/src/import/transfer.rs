@@ -53,9 +53,9 @@ impl<'a> ProgressMeter<'a> {
     /// Records newly received bytes.
     fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-        let mut told = self.last_report.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-            *told = Some(Instant::now());
+        let mut last_report = self.last_report.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_report.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            *last_report = Some(Instant::now());
             let (name, node) = (self.name, self.node);
             let of = amount(done.min(self.total), self.total);
             (self.progress)(format!("{name}: fetching image from {node}: {of}"));
@@ -133,23 +133,23 @@ async fn continue_from<S: BlobSource>(
     let broke = |source| ImportError::Transfer { what: what(), source };
     let left = blob.size - partial.size();
     let mut reader = source.open(&blob.digest, partial.size()).await.map_err(broke)?;
-    let (pieces, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
+    let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let writing = bench.run_blocking(move |session| {
-        while let Some(piece) = received.blocking_recv() {
-            partial.writer().write(&piece, session.budget())?;
+        while let Some(chunk) = received.blocking_recv() {
+            partial.writer().write(&chunk, session.budget())?;
         }
         Ok::<_, ImportError>(partial)
     });
     let reading = async move {
         let mut left = left;
         while left > 0 {
-            let piece = next(&mut reader).await?;
-            let piece = piece.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+            let chunk = next(&mut reader).await?;
+            let chunk = chunk.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
             // Stop at the announced size, because an endless blob would fill the disk.
-            let length = piece.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+            let length = chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             left -= length as u64;
             meter.add(length as u64);
-            if pieces.send(piece.slice(..length)).await.is_err() {
+            if chunks.send(chunk.slice(..length)).await.is_err() {
                 break;
             }
         }
@@ -172,8 +172,8 @@ pub(super) async fn read<S: BlobSource>(
     let reader = source.open(&blob.digest, 0).await.map_err(broke)?;
     let mut reader = reader.take(blob.size);
     let mut bytes = Vec::new();
-    while let Some(piece) = next(&mut reader).await.map_err(broke)? {
-        bytes.extend_from_slice(&piece);
+    while let Some(chunk) = next(&mut reader).await.map_err(broke)? {
+        bytes.extend_from_slice(&chunk);
     }
     if (bytes.len() as u64) < blob.size {
         return Err(broke(io::ErrorKind::UnexpectedEof.into()));
@@ -198,8 +198,8 @@ mod tests {
     #[test]
     fn formats_amounts_in_kb_or_mb() {
         let cases = [(0, 0, "0/0 kB"), (1500, 2001, "1/3 kB"), (3_400_000, 12_000_000, "3/12 MB")];
-        for (done, total, told) in cases {
-            assert_eq!(amount(done, total), told);
+        for (done, total, expected) in cases {
+            assert_eq!(amount(done, total), expected);
         }
     }
 }

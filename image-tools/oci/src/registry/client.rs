@@ -65,8 +65,8 @@ impl Client {
         };
         let mut response = send().await?;
         // Never send credentials to a host that the registry redirected to.
-        let own = Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
-        if response.status() == StatusCode::UNAUTHORIZED && own {
+        let same_origin = Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
+        if response.status() == StatusCode::UNAUTHORIZED && same_origin {
             let auth = self.authenticate(response.headers()).await?;
             if auth != RegistryAuth::Anonymous {
                 *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = auth;

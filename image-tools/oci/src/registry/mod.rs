@@ -132,10 +132,10 @@ impl Registry {
             .build()
             .map_err(PullError::Client)?;
         // As in Docker, an insecure registry is tried with HTTPS first.
-        let plain = insecure
+        let use_http = insecure
             && (is_loopback(&host)
                 || http.get(format!("https://{host}/v2/")).send().await.is_err());
-        let origin = format!("{}://{host}", if plain { "http" } else { "https" });
+        let origin = format!("{}://{host}", if use_http { "http" } else { "https" });
         let client = Client::new(http, origin, reference, credentials);
         let bench = AsyncSession::begin::<PullError>(store).await?;
         Ok(Pull { client, session: bench, name: reference.clone() })
@@ -145,8 +145,8 @@ impl Registry {
     /// intercepted.
     fn is_insecure(&self, registry: &str) -> bool {
         let host = host_of(registry);
-        let mut known = self.config.insecure_registries.iter();
-        is_loopback(registry) || known.any(|known| known == registry || known == host)
+        let mut insecure = self.config.insecure_registries.iter();
+        is_loopback(registry) || insecure.any(|insecure| insecure == registry || insecure == host)
     }
 }
 
@@ -311,15 +311,15 @@ impl Pull {
         let blob = Object::Blob(descriptor.digest.clone());
         self.session.session().claim(&Object::Layer(diff_id.clone()));
         self.session.session().claim(&blob);
-        let held = self.session.session().store().layer_lock(diff_id).lock_owned().await;
+        let guard = self.session.session().store().layer_lock(diff_id).lock_owned().await;
         let layer = |unpacked_bytes| Layer {
             diff_id: diff_id.clone(),
             blob: descriptor.digest.clone(),
             unpacked_bytes,
         };
-        let wanted = diff_id.clone();
+        let layer_id = diff_id.clone();
         if let Some(bytes) =
-            self.work(move |session| Ok(session.existing_layer_size(&wanted))).await?
+            self.work(move |session| Ok(session.existing_layer_size(&layer_id))).await?
         {
             progress(format!("{step} already exists"));
             return Ok(layer(bytes));
@@ -332,11 +332,11 @@ impl Pull {
             self.blob(descriptor, "layer").await?
         };
         progress(format!("{step}: unpacking"));
-        let wanted = diff_id.clone();
+        let layer_id = diff_id.clone();
         let work = move |session: &Session| {
             // The closure holds the lock, so that unpacking can finish even if the pull is dropped.
-            let _held = held;
-            let unpacked = session.unpack(&staged.path, &wanted)?;
+            let _held = guard;
+            let unpacked = session.unpack(&staged.path, &layer_id)?;
             session.publish_blob(&staged)?;
             Ok(unpacked)
         };

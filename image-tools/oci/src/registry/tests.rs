@@ -93,7 +93,7 @@ impl FakeRegistry {
         let header = |name: &str| {
             request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned()
         };
-        let (shown, range) = (header("authorization"), header("range"));
+        let (authorization, range) = (header("authorization"), header("range"));
         let line = format!("{} {path} {range}", request.method());
         self.requests.lock().unwrap().push(line.trim().to_owned());
         if path == "/token" {
@@ -103,12 +103,12 @@ impl FakeRegistry {
             let query = request.uri().query().unwrap_or_default();
             assert!(query.contains("scope=repository%3Alibrary%2Fapp%3Apull"), "{query}");
             let login = self.access == Access::Bearer { login: true };
-            if login && shown != BASIC {
+            if login && authorization != BASIC {
                 return reply(StatusCode::UNAUTHORIZED, "no such user");
             }
             return reply(StatusCode::OK, r#"{"token":"secret-token"}"#);
         }
-        let (wanted, challenge) = match self.access {
+        let (expected, challenge) = match self.access {
             Access::Anonymous => (None, String::new()),
             Access::Basic => (Some(BASIC), "Basic realm=\"x\"".to_owned()),
             Access::Bearer { .. } => {
@@ -116,7 +116,7 @@ impl FakeRegistry {
                 (Some(TOKEN), format!("Bearer realm=\"{realm}\",service=\"fake\""))
             }
         };
-        if wanted.is_some_and(|wanted| wanted != shown) {
+        if expected.is_some_and(|expected| expected != authorization) {
             let mut reply = reply(StatusCode::UNAUTHORIZED, "");
             reply.headers_mut().insert("www-authenticate", challenge.parse().unwrap());
             return reply;
@@ -209,12 +209,12 @@ fn serve(members: &Members, tags: &[(&str, &str)]) -> Members {
 }
 
 /// Returns the sample image as `app:latest`, its manifest digest and the path of its lower layer.
-fn sample(packing: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
+fn sample(compress: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
     let image = TestImage::sample();
     let mut members = Members::new();
-    let entry = image_blobs(&mut members, &image, packing);
+    let entry = image_blobs(&mut members, &image, compress);
     let digest = entry["digest"].as_str().unwrap().to_owned();
-    let layer = format!("library/app/blobs/{}", Digest::of(&packing(&image.layers[0])));
+    let layer = format!("library/app/blobs/{}", Digest::of(&compress(&image.layers[0])));
     (serve(&members, &[("latest", &digest)]), digest, layer)
 }
 
@@ -282,27 +282,27 @@ async fn pulls_with_every_access_and_packing() {
         (Access::Bearer { login: false }, false, gzip),
         (Access::Bearer { login: true }, true, gzip),
     ];
-    for (access, login, packing) in cases {
-        let (members, digest, _) = sample(packing);
+    for (access, login, compress) in cases {
+        let (members, digest, _) = sample(compress);
         let fake = FakeRegistry::start(access, &members, &[]).await;
-        let room = Fixture::new();
-        let image = room.pull(&fake, login, "").await.unwrap();
+        let fixture = Fixture::new();
+        let image = fixture.pull(&fake, login, "").await.unwrap();
         assert_eq!(image.digest.to_string(), digest);
         assert_eq!(image.reference, fake.name(":latest").to_string());
-        assert_eq!(room.store.find(&fake.name("")).as_ref(), Some(&image));
-        let dirs = room.store.layer_dirs(&image);
+        assert_eq!(fixture.store.find(&fake.name("")).as_ref(), Some(&image));
+        let dirs = fixture.store.layer_dirs(&image);
         assert_eq!(std::fs::read(dirs[0].join("new")).unwrap(), b"new");
         assert_eq!(std::fs::read(dirs[1].join("etc/kept")).unwrap(), b"kept");
-        let left = listing(room.store.root());
+        let left = listing(fixture.store.root());
         assert!(!left.iter().any(|line| line.contains("pending")), "{left:?}");
-        assert_eq!(std::fs::read_dir(room.store.root().join("tmp")).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(fixture.store.root().join("tmp")).unwrap().count(), 0);
         // A second pull only compares the digest.
         let downloads = fake.count("GET /v2/");
-        assert_eq!(room.pull(&fake, login, "").await.unwrap(), image);
+        assert_eq!(fixture.pull(&fake, login, "").await.unwrap(), image);
         assert_eq!(fake.count("GET /v2/"), downloads, "{:?}", fake.requests);
         assert!(fake.count("HEAD /v2/") > 0);
         // By digest, too.
-        let by_digest = room.pull(&fake, login, &format!("@{digest}")).await.unwrap();
+        let by_digest = fixture.pull(&fake, login, &format!("@{digest}")).await.unwrap();
         assert_eq!(by_digest.digest.to_string(), digest);
     }
 }
@@ -333,21 +333,21 @@ async fn missing_images_and_layers_are_reported() {
     assert_eq!(text, expected);
     assert_eq!(fake.count("manifests/nope"), 1, "a 404 is not retried");
     // A manifest whose layer is missing.
-    let mut gone = members;
-    gone.remove(&layer);
-    let fake = FakeRegistry::start(Access::Anonymous, &gone, &[]).await;
+    let mut incomplete = members;
+    incomplete.remove(&layer);
+    let fake = FakeRegistry::start(Access::Anonymous, &incomplete, &[]).await;
     let (error, text) = Fixture::new().refused(&fake, false, "").await;
     assert!(matches!(error, PullError::NotFound { .. }), "{text}");
 }
 
 #[tokio::test]
 async fn an_unreachable_registry_is_named() {
-    let room = Fixture::new();
+    let fixture = Fixture::new();
     // No concurrent test is assigned this port.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let reference: ImageReference = format!("{address}/library/app").parse().unwrap();
-    let registry = registry(room.dir.path(), false, address);
-    let error = registry.pull(&room.store, &reference, None, &|_| {}).await.unwrap_err();
+    let registry = registry(fixture.dir.path(), false, address);
+    let error = registry.pull(&fixture.store, &reference, None, &|_| {}).await.unwrap_err();
     assert!(matches!(error, PullError::Unreachable { .. }), "{error}");
     assert!(error.is_transient() && error.to_string().contains(&address.to_string()));
 }
@@ -381,13 +381,13 @@ async fn the_right_platform_is_chosen() {
     let (all, none) = (index(&entries), index(&entries[..2]));
     let served = serve(&members, &[("latest", &all), ("none", &none)]);
     let fake = FakeRegistry::start(Access::Anonymous, &served, &[]).await;
-    let room = Fixture::new();
-    let image = room.pull(&fake, false, "").await.unwrap();
+    let fixture = Fixture::new();
+    let image = fixture.pull(&fake, false, "").await.unwrap();
     assert_eq!(image.digest.to_string(), entries[2]["digest"]);
     assert_eq!(image.index_digest.as_ref().unwrap().to_string(), all);
-    assert_eq!(std::fs::read(room.store.layer_dirs(&image)[0].join("f")).unwrap(), b"right");
-    assert_eq!(room.store.find(&fake.name(&format!("@{all}"))), Some(image));
-    let (_, text) = room.refused(&fake, false, ":none").await;
+    assert_eq!(std::fs::read(fixture.store.layer_dirs(&image)[0].join("f")).unwrap(), b"right");
+    assert_eq!(fixture.store.find(&fake.name(&format!("@{all}"))), Some(image));
+    let (_, text) = fixture.refused(&fake, false, ":none").await;
     assert!(text.contains(&format!("no image for platform {host}")), "{text}");
     assert!(text.contains("linux/s390x"), "{text}");
 }
@@ -433,8 +433,8 @@ async fn broken_transfers_are_resumed_and_bounded() {
     let manifest = "library/app/manifests/latest";
     let failures = [(manifest, &[Unavailable][..]), (&layer, &[Unavailable, Half])];
     let fake = FakeRegistry::start(Access::Anonymous, &members, &failures).await;
-    let room = Fixture::new();
-    room.pull(&fake, false, "").await.unwrap();
+    let fixture = Fixture::new();
+    fixture.pull(&fake, false, "").await.unwrap();
     let half = members[&layer].len() / 2;
     assert_eq!(fake.count(&format!("/v2/{layer} bytes={half}-")), 1, "{:?}", fake.requests);
     assert_eq!(fake.count(&layer), 3);
@@ -455,9 +455,9 @@ async fn rate_limits_and_token_servers_are_judged_by_status_and_header() {
     let manifest = "library/app/manifests/latest";
     let failures = [(manifest, &[Failure::Limited("1")][..]), ("token", &[Failure::Unavailable])];
     let fake = FakeRegistry::start(Access::Bearer { login: false }, &members, &failures).await;
-    let began = Instant::now();
+    let started_at = Instant::now();
     Fixture::new().pull(&fake, false, "").await.unwrap();
-    assert!(began.elapsed() >= Duration::from_secs(1), "retried before Retry-After");
+    assert!(started_at.elapsed() >= Duration::from_secs(1), "retried before Retry-After");
 
     let failures = [(manifest, &[Failure::Limited("3600")][..])];
     let fake = FakeRegistry::start(Access::Anonymous, &members, &failures).await;
@@ -479,24 +479,24 @@ async fn a_dropped_pull_leaves_nothing() {
     let (members, _, layer) = sample(gzip);
     let fake =
         FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &[Failure::Stall])]).await;
-    let room = Fixture::new();
-    let before = listing(room.store.root());
-    let (unpacking, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let fixture = Fixture::new();
+    let before = listing(fixture.store.root());
+    let (unpacking, mut progress_rx) = tokio::sync::mpsc::unbounded_channel();
     let progress = move |line: String| unpacking.send(line).unwrap();
-    let registry = registry(room.dir.path(), false, fake.address);
+    let registry = registry(fixture.dir.path(), false, fake.address);
     let reference = fake.name("");
     tokio::select! {
-        result = registry.pull(&room.store, &reference, None, &progress) => panic!("{result:?}"),
+        result = registry.pull(&fixture.store, &reference, None, &progress) => panic!("{result:?}"),
         // The upper layer is being unpacked while the lower one stalls.
-        () = async { while !seen.recv().await.unwrap().ends_with("unpacking") {} } => {}
+        () = async { while !progress_rx.recv().await.unwrap().ends_with("unpacking") {} } => {}
     }
     // Work in progress holds the store until it finishes.
-    while Arc::strong_count(&room.store) > 1 {
+    while Arc::strong_count(&fixture.store) > 1 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(listing(room.store.root()), before);
+    assert_eq!(listing(fixture.store.root()), before);
     // And nothing is still locked.
-    room.pull(&fake, false, "").await.unwrap();
+    fixture.pull(&fake, false, "").await.unwrap();
 }
 
 #[test]

@@ -170,25 +170,25 @@ async fn copy(
     size: u64,
     what: &str,
 ) -> Result<(BlobWriter, Result<(), PullError>), PullError> {
-    let (pieces, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
+    let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let mut bytes = writer.size();
     let writing = pull.work(move |session| {
-        while let Some(piece) = received.blocking_recv() {
-            writer.write(&piece, session.budget())?;
+        while let Some(chunk) = received.blocking_recv() {
+            writer.write(&chunk, session.budget())?;
         }
         Ok(writer)
     });
     let reading = async move {
         let interrupted = |error| PullError::Transfer { what: what.into(), why: root_cause(error) };
-        while let Some(piece) = response.chunk().await.map_err(interrupted)? {
-            bytes += piece.len() as u64;
+        while let Some(chunk) = response.chunk().await.map_err(interrupted)? {
+            bytes += chunk.len() as u64;
             if bytes > size {
                 // Stop at the announced size, because an endless body would fill the disk.
                 let what = what.to_owned();
                 let error = StoreError::SizeMismatch { what, expected: size, actual: bytes };
                 return Err(error.into());
             }
-            if pieces.send(piece).await.is_err() {
+            if chunks.send(chunk).await.is_err() {
                 break;
             }
         }

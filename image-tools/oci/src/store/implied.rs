@@ -69,8 +69,8 @@ impl Store {
                 return None;
             }
             let (dir, _) = has.find(|(_, implied)| !implied.contains(path))?;
-            let seen = dir.join(path).symlink_metadata().ok().filter(std::fs::Metadata::is_dir)?;
-            let (mode, uid, gid) = (seen.mode() & 0o7777, seen.uid(), seen.gid());
+            let metadata = dir.join(path).symlink_metadata().ok().filter(std::fs::Metadata::is_dir)?;
+            let (mode, uid, gid) = (metadata.mode() & 0o7777, metadata.uid(), metadata.gid());
             Some(DirectoryOwner { path: Path::new("/").join(path), mode, uid, gid })
         };
         all.into_iter().filter_map(|path| owner(path)).collect()

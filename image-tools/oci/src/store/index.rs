@@ -77,8 +77,8 @@ impl Index {
             return Err(StoreError::IndexVersion { path: path.to_owned(), version });
         }
         let file: IndexFile = serde_json::from_slice(&bytes).map_err(damaged)?;
-        let named = file.images.into_iter().map(|image| (image.reference.clone(), image));
-        Ok(Index { images: named.collect() })
+        let by_reference = file.images.into_iter().map(|image| (image.reference.clone(), image));
+        Ok(Index { images: by_reference.collect() })
     }
 
     /// Replaces the index file atomically, so that a crash leaves either the old or the new

@@ -83,13 +83,13 @@ fn create_link(
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
     let linking = || failed("failed to create a hard link in", layer);
     let names = rootdir::clean(path).unwrap_or_default();
-    let wanted = rootdir::clean(target).unwrap_or_default();
+    let target_path = rootdir::clean(target).unwrap_or_default();
     // The target may be in the layer itself, if another link has created it there.
-    let own =
-        RootDir::open(layer).and_then(|mut root| lookup(&mut root, &wanted)).map_err(linking())?;
-    let found = match own {
+    let in_layer =
+        RootDir::open(layer).and_then(|mut root| lookup(&mut root, &target_path)).map_err(linking())?;
+    let found = match in_layer {
         Lookup::File(parent, name) => Some((parent, name)),
-        Lookup::Hidden | Lookup::Transparent => find(below, &wanted).map_err(linking())?,
+        Lookup::Hidden | Lookup::Transparent => find(below, &target_path).map_err(linking())?,
     };
     let (from, file) =
         found.ok_or_else(|| StoreError::LinkTarget { path: text(path), target: text(target) })?;

@@ -303,13 +303,13 @@ impl Store {
     /// exists.
     fn publish(&self, staged: &Path, object: &Object) -> Result<(), StoreError> {
         let _state = self.state();
-        let place = self.path(object);
-        if place.exists() {
+        let destination = self.path(object);
+        if destination.exists() {
             return Ok(());
         }
         let marker = self.marker(object);
         File::create(&marker).map_err(failed("failed to create marker", &marker))?;
-        std::fs::rename(staged, &place).map_err(failed("failed to move content to", &place))
+        std::fs::rename(staged, &destination).map_err(failed("failed to move content to", &destination))
     }
 
     /// Adds images to the index durably, so that they survive a power failure.

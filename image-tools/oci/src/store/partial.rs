@@ -115,18 +115,18 @@ impl Store {
     /// Removes abandoned partial files. Claimed blobs are in use and are skipped.
     pub(crate) fn sweep_partials(&self) -> Result<(), StoreError> {
         let now = SystemTime::now();
-        let mut kept: Vec<(SystemTime, PathBuf)> = Vec::new();
+        let mut retained: Vec<(SystemTime, PathBuf)> = Vec::new();
         for path in children(&self.root.join("partial"))? {
             if self.is_claimed(&path) {
                 continue;
             }
             let written = path.symlink_metadata().and_then(|m| m.modified()).unwrap_or(now);
             let age = now.duration_since(written).unwrap_or_default();
-            if age > STALE_AFTER { remove_any(&path)? } else { kept.push((written, path)) }
+            if age > STALE_AFTER { remove_any(&path)? } else { retained.push((written, path)) }
         }
-        kept.sort();
-        let over = kept.len().saturating_sub(PARTIALS_MAX);
-        kept[..over].iter().try_for_each(|(_, path)| remove_any(path))
+        retained.sort();
+        let over = retained.len().saturating_sub(PARTIALS_MAX);
+        retained[..over].iter().try_for_each(|(_, path)| remove_any(path))
     }
 
     fn is_claimed(&self, path: &Path) -> bool {

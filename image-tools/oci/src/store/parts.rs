@@ -85,8 +85,8 @@ impl Store {
             false => Some(self.blob(&image.digest)?),
         };
         let layers = image.layers.iter().map(|layer| {
-            let own = self.blob(&layer.blob);
-            let blob = own.or_else(|| self.blob(&self.other_blob(&layer.diff_id)?))?;
+            let primary = self.blob(&layer.blob);
+            let blob = primary.or_else(|| self.blob(&self.other_blob(&layer.diff_id)?))?;
             Some(LayerPart { diff_id: layer.diff_id.clone(), blob })
         });
         Some(Parts {

@@ -98,8 +98,8 @@ impl Session {
         if !dir.is_dir() {
             return None;
         }
-        let known = self.store.state().index.layer_bytes(diff_id);
-        Some(known.unwrap_or_else(|| tree_bytes(&dir)))
+        let indexed = self.store.state().index.layer_bytes(diff_id);
+        Some(indexed.unwrap_or_else(|| tree_bytes(&dir)))
     }
 
     /// Unpacks a layer archive, verifies it against `diff_id`, and publishes the layer. The caller
@@ -151,11 +151,11 @@ impl Session {
     /// Adds the images to the index. Their content must have been published through this session.
     pub(crate) fn commit(&self, images: &[Image]) -> Result<(), StoreError> {
         let claims = self.claims.lock().unwrap_or_else(|p| p.into_inner()).clone();
-        let named = Object::clone;
+        let clone_object = Object::clone;
         let objects: Vec<Object> = claims
             .iter()
             .filter(|object| images.iter().any(|image| image_references(image, object)))
-            .map(named)
+            .map(clone_object)
             .collect();
         self.store.commit(images, &objects)
     }

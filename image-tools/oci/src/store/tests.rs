@@ -68,8 +68,8 @@ fn opening_removes_what_a_crash_left() {
     // Power failed after the marker was written and before the rename.
     let never = Digest::of(b"never").hex().to_owned();
     std::fs::write(at("layers").join(format!("{never}.pending")), "").unwrap();
-    let named = image.layers[0].diff_id.hex();
-    std::fs::write(at("layers").join(format!("{named}.pending")), "").unwrap();
+    let layer_hex = image.layers[0].diff_id.hex();
+    std::fs::write(at("layers").join(format!("{layer_hex}.pending")), "").unwrap();
 
     let store = Store::open(dir.path()).unwrap();
     assert_eq!(listing(dir.path()), before);

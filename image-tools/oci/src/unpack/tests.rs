@@ -134,13 +134,13 @@ fn nothing_leaves_the_root() {
         ("root as link", Tar::new().symlink("./", "/"), Some("escapes the root")),
         ("below a file", Tar::new().file("a", "").file("a/b", ""), Some("parent of")),
     ];
-    for (name, tar, refused) in cases {
+    for (name, tar, rejected) in cases {
         let around = tempfile::tempdir().unwrap();
         let root = around.path().join("root");
         std::fs::create_dir(&root).unwrap();
         std::fs::write(around.path().join("x"), "untouched").unwrap();
         let result = unpack(&tar.done(), &root);
-        match (&result, refused) {
+        match (&result, rejected) {
             (Err(error), Some(part)) => {
                 assert!(error.to_string().contains(part), "{name}: {error}")
             }
@@ -187,9 +187,9 @@ fn devices_are_left_out_and_counted() {
         .add(EntryType::Char, "dev/null", "", 0o666, b"")
         .add(EntryType::Block, "dev/sda", "", 0o666, b"")
         .done();
-    let seen = unpack(&archive, dir.path()).unwrap();
-    assert_eq!(seen.devices_skipped, 2);
-    assert_eq!(seen.notes(), ["skipped 2 device nodes"]);
+    let summary = unpack(&archive, dir.path()).unwrap();
+    assert_eq!(summary.devices_skipped, 2);
+    assert_eq!(summary.notes(), ["skipped 2 device nodes"]);
     assert_eq!(std::fs::read_dir(dir.path().join("dev")).unwrap().count(), 0);
 }
 
@@ -214,8 +214,8 @@ fn whiteouts_speak_of_lower_layers_only() {
             .file(".wh..wh.plnk", "aufs"),
     );
     let at = |name: &str| dir.path().join(name);
-    let gone = at("gone").metadata().unwrap();
-    assert!(gone.file_type().is_char_device() && gone.rdev() == 0);
+    let whiteout = at("gone").metadata().unwrap();
+    assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0);
     assert_eq!(std::fs::read(at("stays")).unwrap(), b"here");
     assert_eq!(std::fs::read(at("again")).unwrap(), b"file");
     assert!(opaque(&at("before")) && opaque(&at("after")) && opaque(&at("o")));
@@ -252,22 +252,22 @@ fn overlayfs_shows_what_the_layers_mean() {
     let options = format!("lowerdir={}:{}", upper.path().display(), lower.path().display());
     let mountpoint = target.path().to_owned();
     // In a thread of its own: no other thread sees the mount, and it ends with the thread.
-    let seen = std::thread::spawn(move || {
+    let entries = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         mount(None::<&str>, "/", None::<&str>, private, None::<&str>).unwrap();
         let (source, data) = (Some("overlay"), Some(options.as_str()));
         mount(source, &mountpoint, Some("overlay"), MsFlags::MS_RDONLY, data).unwrap();
-        let mut seen: Vec<String> = crate::testing::listing(&mountpoint)
+        let mut entries: Vec<String> = crate::testing::listing(&mountpoint)
             .iter()
             .map(|line| {
                 let path = line.rsplit_once(' ').unwrap().0;
                 path.strip_prefix(mountpoint.to_str().unwrap()).unwrap().to_owned()
             })
             .collect();
-        seen.sort();
+        entries.sort();
         umount(&mountpoint).unwrap();
-        seen
+        entries
     });
     let expected = [
         "/d",
@@ -279,7 +279,7 @@ fn overlayfs_shows_what_the_layers_mean() {
         "/replaced",
         "/replaced/new",
     ];
-    assert_eq!(seen.join().unwrap(), expected);
+    assert_eq!(entries.join().unwrap(), expected);
 }
 
 #[test]

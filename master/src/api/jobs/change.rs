@@ -28,9 +28,9 @@ pub(in crate::api) async fn put_scheduled(
 ) -> Result<Reply, ApiError> {
     let put = async {
         let mut body = body::any_json(&call.headers, body).await?;
-        let given = |key: &str| body.get(key).is_some_and(|value| !value.is_null());
-        if !given("schedule")
-            && !given("parents")
+        let has_field = |key: &str| body.get(key).is_some_and(|value| !value.is_null());
+        if !has_field("schedule")
+            && !has_field("parents")
             && let Some(job) = body.as_object_mut()
         {
             job.insert("schedule".into(), "R1//PT24H".into());
@@ -65,8 +65,8 @@ pub(super) async fn put(call: &RequestContext, body: &Value) -> Result<(), ApiEr
         _ => Dialect::Chronos3,
     };
     let store = &call.shared.api.store;
-    let known = |name: &JobName| store.read(|state| state.jobs.get(name).cloned());
-    let read = job(&call.definition(body.clone()), dialect, store.date(), known);
+    let find_job = |name: &JobName| store.read(|state| state.jobs.get(name).cloned());
+    let read = job(&call.definition(body.clone()), dialect, store.date(), find_job);
     let JobRequest { job, next, left, counts } =
         read.map_err(|details| ApiError::NotValid { details })?;
     if call.query.flag("dryRun", false) {
@@ -95,8 +95,8 @@ pub(super) async fn start(
     arguments: Option<&str>,
 ) -> Result<InstanceId, ApiError> {
     let record = find(call, name)?;
-    let given = arguments.filter(|arguments| !arguments.trim().is_empty());
-    let app = given.map(|arguments| Box::new(with_arguments(&record.job, arguments)));
+    let extra_args = arguments.filter(|arguments| !arguments.trim().is_empty());
+    let app = extra_args.map(|arguments| Box::new(with_arguments(&record.job, arguments)));
     let name = record.job.name.clone();
     let committed = change::commit(call, Command::RunJob { name, app }).await?;
     super::native::added_run(&committed).ok_or(ApiError::ProposeTimeout)
@@ -104,15 +104,15 @@ pub(super) async fn start(
 
 /// `PUT job/success/{job}`: marks the job as successful so that its dependents can start.
 pub(in crate::api) async fn succeed(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let known = find(call, name).is_ok_and(|record| record.job.trigger != Trigger::Single);
-    if known {
+    let exists = find(call, name).is_ok_and(|record| record.job.trigger != Trigger::Single);
+    if exists {
         let command = Command::SucceedJob { name: JobName::new(name) };
         if let Err(error) = change::commit(call, command).await {
             return as_chronos(Err(error));
         }
     }
-    let told = format!("marked job {name} as successful: {known}");
-    Ok(reply::typed(StatusCode::OK, "application/json", told))
+    let message = format!("marked job {name} as successful: {exists}");
+    Ok(reply::typed(StatusCode::OK, "application/json", message))
 }
 
 /// `DELETE task/kill/{job}`: stops all runs of a job.
@@ -120,16 +120,16 @@ pub(in crate::api) async fn kill(call: &RequestContext, name: &str) -> Result<Re
     as_chronos(kill_runs(call, name, None).await.map(|()| reply::empty(DONE)))
 }
 
-/// Stops all runs of a job, or only the run `one`.
+/// Stops all runs of a job, or only the run `run_id`.
 pub(super) async fn kill_runs(
     call: &RequestContext,
     name: &str,
-    one: Option<&str>,
+    run_id: Option<&str>,
 ) -> Result<(), ApiError> {
     let record = find(call, name)?;
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let ids = state.runs_of(&record.job.name).into_iter().map(|run| run.id.clone());
-        ids.filter(|id| one.is_none_or(|one| id.as_str() == one)).collect()
+        ids.filter(|id| run_id.is_none_or(|run_id| id.as_str() == run_id)).collect()
     });
     for ids in ids.chunks(INSTANCES_PER_COMMAND_MAX) {
         change::commit(call, Command::StopRuns { ids: ids.to_vec(), overdue: false }).await?;

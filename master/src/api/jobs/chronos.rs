@@ -26,7 +26,7 @@ pub(in crate::api) fn leader(call: &RequestContext) -> Result<Reply, ApiError> {
 fn all(call: &RequestContext) -> Vec<Arc<JobRecord>> {
     call.api()
         .store
-        .read(|state| state.jobs.values().filter(|one| is_listed(one)).cloned().collect())
+        .read(|state| state.jobs.values().filter(|record| is_listed(record)).cloned().collect())
 }
 
 /// `GET jobs`.

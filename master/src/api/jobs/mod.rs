@@ -33,10 +33,10 @@ struct ErrorView {
 }
 
 /// Converts errors to Chronos' format, in which client errors are a 400 with a message.
-fn as_chronos(answer: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
-    let error = match answer {
+fn as_chronos(result: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
+    let error = match result {
         Err(error) => error,
-        answer => return answer,
+        result => return result,
     };
     let is_own = matches!(
         error.status(),
@@ -60,10 +60,10 @@ fn as_chronos(answer: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
 /// Joins the field errors of a definition into one message.
 fn join_errors(details: &[FieldError]) -> String {
     let one = |field: &FieldError| {
-        let told = field.errors.last().map(String::as_str).unwrap_or_default();
+        let message = field.errors.last().map(String::as_str).unwrap_or_default();
         match field.path.trim_start_matches('/') {
-            "" => told.to_string(),
-            name => format!("{name}: {told}"),
+            "" => message.to_string(),
+            name => format!("{name}: {message}"),
         }
     };
     details.iter().map(one).collect::<Vec<_>>().join("; ")

@@ -102,7 +102,7 @@ fn summary(state: &State, record: &JobRecord) -> JobSummary {
 fn command(app: &App) -> String {
     match (&app.cmd, &app.args) {
         (Some(line), _) => line.clone(),
-        (None, Some(words)) => words.join(" "),
+        (None, Some(args)) => args.join(" "),
         (None, None) => String::new(),
     }
 }
@@ -154,8 +154,8 @@ pub(in crate::api) async fn put(
 ) -> Result<Reply, ApiError> {
     let mut body = body::any_json(&call.headers, body).await?;
     if let Some(job) = body.as_object_mut() {
-        let own = job.entry("name").or_insert_with(|| name.into());
-        if own.as_str() != Some(name) {
+        let body_name = job.entry("name").or_insert_with(|| name.into());
+        if body_name.as_str() != Some(name) {
             let details =
                 vec![FieldError::new("/name", format!("must be {name} to match the path"))];
             return Err(ApiError::NotValid { details });
@@ -226,9 +226,9 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
         return Err(ApiError::NotValid { details: errors });
     }
     if app.is_resident() || app.pod.is_some() {
-        let told = "a one-off run cannot have persistent volumes. Mount a host directory, or \
+        let message = "a one-off run cannot have persistent volumes. Mount a host directory, or \
              deploy it as an app";
-        return Err(ApiError::NotValid { details: vec![FieldError::new("/container", told)] });
+        return Err(ApiError::NotValid { details: vec![FieldError::new("/container", message)] });
     }
     app.instances = 1;
     app.health_checks.clear();
@@ -246,10 +246,10 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
 fn one_off_name(body: &Value) -> String {
     let id = body.get("id").and_then(Value::as_str).unwrap_or_default();
     let fits = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
-    let own: String = id.chars().filter(fits).take(NAME_CHARS_MAX).collect();
+    let prefix: String = id.chars().filter(fits).take(NAME_CHARS_MAX).collect();
     let number = Uuid::new_v4().simple().to_string();
     let number = number.get(..8).unwrap_or_default();
-    if own.is_empty() { format!("run-{number}") } else { format!("{own}-{number}") }
+    if prefix.is_empty() { format!("run-{number}") } else { format!("{prefix}-{number}") }
 }
 
 /// Returns the id of the run that a committed command added.

@@ -13,8 +13,8 @@ const HISTORY_MAX: usize = 5;
 
 /// Returns the run durations in milliseconds, sorted in ascending order.
 fn durations(record: &JobRecord) -> Vec<u64> {
-    let taken = |run: &PastRun| Some(run.ended.since_ms(run.started?));
-    let mut all: Vec<u64> = record.runs.iter().filter_map(taken).collect();
+    let duration = |run: &PastRun| Some(run.ended.since_ms(run.started?));
+    let mut all: Vec<u64> = record.runs.iter().filter_map(duration).collect();
     all.sort_unstable();
     all
 }
@@ -32,15 +32,15 @@ fn mean(sorted: &[u64]) -> f64 {
 /// `GET job/stat/{job}`: run duration statistics in milliseconds, and the recent run history.
 pub(in crate::api) fn stat(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     as_chronos(find(call, name).map(|record| {
-        let taken = durations(&record);
+        let durations_ms = durations(&record);
         let histogram = json!({
-            "75thPercentile": quantile(&taken, 0.75),
-            "95thPercentile": quantile(&taken, 0.95),
-            "98thPercentile": quantile(&taken, 0.98),
-            "99thPercentile": quantile(&taken, 0.99),
-            "median": quantile(&taken, 0.5),
-            "mean": mean(&taken),
-            "count": taken.len(),
+            "75thPercentile": quantile(&durations_ms, 0.75),
+            "95thPercentile": quantile(&durations_ms, 0.95),
+            "98thPercentile": quantile(&durations_ms, 0.98),
+            "99thPercentile": quantile(&durations_ms, 0.99),
+            "median": quantile(&durations_ms, 0.5),
+            "mean": mean(&durations_ms),
+            "count": durations_ms.len(),
         });
         let mut history: Vec<Value> = call.api().store.read(|state| {
             state.runs_of(&record.job.name).into_iter().filter_map(active_run_json).collect()
@@ -110,7 +110,7 @@ pub(in crate::api) fn percentile(call: &RequestContext, which: &str) -> Reply {
         };
         listed.map(|(name, record)| (time(record) / 1000.0, name.0.clone())).collect()
     });
-    all.sort_by(|one, other| other.0.total_cmp(&one.0).then_with(|| one.1.cmp(&other.1)));
+    all.sort_by(|entry, other| other.0.total_cmp(&entry.0).then_with(|| entry.1.cmp(&other.1)));
     let view = |(time, name)| json!({ "jobNameLabel": name, "time": time });
     reply::json(StatusCode::OK, &all.into_iter().map(view).collect::<Vec<_>>())
 }

@@ -70,8 +70,8 @@ impl Credentials {
 
 /// Returns only the headers that carry credentials.
 pub(super) fn credential_headers(headers: &HeaderMap) -> HeaderMap {
-    let kept = [AUTHORIZATION, COOKIE].into_iter();
-    kept.flat_map(|name| {
+    let names = [AUTHORIZATION, COOKIE].into_iter();
+    names.flat_map(|name| {
         headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone()))
     })
     .collect()
@@ -81,7 +81,7 @@ pub(super) fn credential_headers(headers: &HeaderMap) -> HeaderMap {
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut all = all.flat_map(|value| value.split(';'));
-    all.find_map(|one| one.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
+    all.find_map(|pair| pair.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
 }
 
 /// Returns the hash under which a token is stored. Tokens are random, so a fast hash is sufficient.

@@ -101,9 +101,9 @@ pub(crate) async fn authenticate(
         (true, false) => match verify(shared, peer, &credentials).await {
             // A follower may not have applied a new token or password yet.
             Err(ApiError::InvalidCredentials) => {
-                let question = whoami_request(shared, peer, headers);
-                let answer = relay::query_leader(&whoami()?, &question).await;
-                identity(answer.ok_or(ApiError::InvalidCredentials)?)
+                let request = whoami_request(shared, peer, headers);
+                let response = relay::query_leader(&whoami()?, &request).await;
+                identity(response.ok_or(ApiError::InvalidCredentials)?)
                     .await
                     .map_err(|_| ApiError::InvalidCredentials)
             }
@@ -164,10 +164,10 @@ pub(crate) enum Authentication {
 impl Authentication {
     /// Caps the expiry of a new token so that it cannot outlive the token that was used to create
     /// it.
-    pub(crate) fn limit(self, wanted: Option<Time>) -> Option<Time> {
+    pub(crate) fn limit(self, requested: Option<Time>) -> Option<Time> {
         match self {
-            Authentication::Password => wanted,
-            Authentication::Token { expires_at } => wanted.into_iter().chain(expires_at).min(),
+            Authentication::Password => requested,
+            Authentication::Token { expires_at } => requested.into_iter().chain(expires_at).min(),
         }
     }
 }
@@ -215,18 +215,18 @@ impl Logins {
             None => Ok(()),
         };
         waits()?;
-        let _turn = match credentials {
+        let _permit = match credentials {
             Credentials::Token(_) => None,
             Credentials::Password { .. } => {
-                let turn =
+                let permit =
                     passwords.acquire().await.ok_or(ApiError::TooManyLogins { seconds: 1 })?;
                 // While this check was queued, the same credentials may have been verified, or
                 // other attempts from the address may have failed.
-                if let Some(known) = passwords.cached_user(store, credentials) {
-                    return Ok(Some(known));
+                if let Some(cached) = passwords.cached_user(store, credentials) {
+                    return Ok(Some(cached));
                 }
                 waits()?;
-                Some(turn)
+                Some(permit)
             }
         };
         let name = passwords.check(store, credentials).await;
@@ -243,10 +243,10 @@ async fn verify(
     let (logins, store) = (shared.logins.clone(), shared.api.store.clone());
     let mut name = logins.passwords.cached_user(&store, credentials);
     if name.is_none() {
-        let (address, own) = (peer.address(), credentials.clone());
+        let (address, owned_credentials) = (peer.address(), credentials.clone());
         // The check continues if the client disconnects. If it takes longer than the client's
         // timeout, the retry finds the cached result.
-        let check = tokio::spawn(async move { logins.check(&store, address, &own).await });
+        let check = tokio::spawn(async move { logins.check(&store, address, &owned_credentials).await });
         name = check.await.map_err(|_| ApiError::TooManyRequests)??;
     }
     let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
@@ -271,8 +271,8 @@ pub(crate) async fn verify_submitted(
 }
 
 fn login(state: &State, name: &str) -> Option<Arc<Login>> {
-    let rights = state.users.get(name)?.rights.clone();
-    Some(Arc::new(Login { name: name.to_string(), permissions: rights }))
+    let permissions = state.users.get(name)?.rights.clone();
+    Some(Arc::new(Login { name: name.to_string(), permissions }))
 }
 
 /// Asks a master to authenticate a request that this node cannot verify.
@@ -280,12 +280,12 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
 /// # Errors
 /// No master is reachable, or the credentials are invalid.
 pub(crate) async fn verify_on_master(call: &RequestContext) -> Result<Principal, ApiError> {
-    let question = RequestContext {
+    let request = RequestContext {
         forward_target: call.forward_target,
         ..whoami_request(&call.shared, call.peer, &call.headers)
     };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
-    identity(route_boxed(whoami()?, &question, content).await?).await
+    identity(route_boxed(whoami()?, &request, content).await?).await
 }
 
 /// Routes a request. The future is boxed because a handler may call [`verify_on_master`]
@@ -322,18 +322,18 @@ fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Requ
 }
 
 /// Parses the response to a [`whoami_request`].
-async fn identity(answer: Reply) -> Result<Principal, ApiError> {
+async fn identity(response: Reply) -> Result<Principal, ApiError> {
     let unavailable =
         || ApiError::NoMaster("no master is available to verify the credentials".into());
-    if answer.status().is_server_error() {
+    if response.status().is_server_error() {
         return Err(unavailable());
     }
-    let answers = answer.status().is_success();
-    let body = answer.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
-    let who = serde_json::from_slice(&body).ok().filter(|_| answers);
-    let WhoAmI { user, rights } = who.ok_or(ApiError::InvalidCredentials)?;
+    let success = response.status().is_success();
+    let body = response.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
+    let who = serde_json::from_slice(&body).ok().filter(|_| success);
+    let WhoAmI { user, rights: permissions } = who.ok_or(ApiError::InvalidCredentials)?;
     Ok(match user {
-        Some(name) => Principal::User(Arc::new(Login { name, permissions: rights })),
+        Some(name) => Principal::User(Arc::new(Login { name, permissions })),
         None => Principal::Trusted,
     })
 }

@@ -72,9 +72,9 @@ impl Passwords {
     /// Returns the user of cached credentials.
     pub fn cached_user(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let key = self.key(credentials);
-        let known = self.lock_cache();
+        let cache = self.lock_cache();
         let CacheEntry { user, version, .. } =
-            known.get(&key).filter(|known| known.until > Instant::now())?;
+            cache.get(&key).filter(|cache| cache.until > Instant::now())?;
         let is_same =
             |state: &State| state.users.get(user).is_some_and(|u| u.revision() == *version);
         store.read(is_same).then(|| user.clone())
@@ -83,13 +83,13 @@ impl Passwords {
     /// Verifies credentials, caches them if they are valid, and returns their user.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let (user, version, left) = self.find(store, credentials).await?;
-        let mut known = self.lock_cache();
-        if known.len() >= CACHE_ENTRIES_MAX {
-            known.clear();
+        let mut cache = self.lock_cache();
+        if cache.len() >= CACHE_ENTRIES_MAX {
+            cache.clear();
         }
         let remember = left.map_or(CACHE_TTL, |left| CACHE_TTL.min(Duration::from_millis(left)));
         let until = Instant::now() + remember;
-        known.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
+        cache.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
         Some(user)
     }
 
@@ -127,10 +127,10 @@ impl Passwords {
             let user = state.users.get(name)?;
             Some((user.password.clone()?, user.revision()))
         };
-        let known = store.read(user);
+        let stored = store.read(user);
         // Timing must not reveal which user names exist.
-        let version = known.as_ref().map(|(_, version)| *version);
-        let (hash, password) = (known.map(|(hash, _)| hash), password.clone());
+        let version = stored.as_ref().map(|(_, version)| *version);
+        let (hash, password) = (stored.map(|(hash, _)| hash), password.clone());
         let right = spawn_blocking(move || password_matches(hash.as_deref(), &password)).await;
         right.unwrap_or_default().then_some((name.clone(), version?, None))
     }
@@ -149,11 +149,11 @@ fn user_for_token(
     now: Time,
 ) -> Option<(String, (Time, u64), Option<u64>)> {
     let hash = token_hash(token);
-    let mut users = state.users.iter().filter(|(known, _)| name.is_none_or(|name| name == *known));
+    let mut users = state.users.iter().filter(|(candidate, _)| name.is_none_or(|name| name == *candidate));
     users.find_map(|(user_name, user)| {
         let mut tokens = user.tokens.values();
         let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;
-        let left = token.expires_at.map(|end| end.since_ms(now));
+        let left = token.expires_at.map(|expiry| expiry.since_ms(now));
         Some((user_name.clone(), user.revision(), left))
     })
 }

@@ -49,7 +49,7 @@ impl Access {
 pub(crate) fn watch(call: &RequestContext) {
     let Principal::User(login) = call.principal.clone() else { return };
     let (access, hangup) = (call.access.clone(), call.hangup.clone());
-    let ended = access.revoked.clone();
+    let revoked = access.revoked.clone();
     // The watcher must not keep itself alive.
     let call = RequestContext {
         access: Access::default(),
@@ -70,7 +70,7 @@ pub(crate) fn watch(call: &RequestContext) {
             path = call.path,
             "access revoked, closing the connection"
         );
-        ended.cancel();
+        revoked.cancel();
         hangup.cancel();
     };
     access.watcher.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watcher)));
@@ -118,7 +118,7 @@ impl CredentialHash {
 }
 
 fn covers(now: &Permissions, before: &Permissions) -> bool {
-    before.iter().all(|(group, grade)| role_at(now, group.as_str()) >= Some(*grade))
+    before.iter().all(|(group, role)| role_at(now, group.as_str()) >= Some(*role))
 }
 
 struct Watched {

@@ -52,17 +52,17 @@ impl LoginThrottle {
             return;
         }
         if failed.len() >= ADDRESSES_MAX {
-            failed.retain(|_, one| now.duration_since(one.last) < RESET_AFTER);
-            let oldest = failed.iter().min_by_key(|(_, one)| one.last).map(|(address, _)| *address);
+            failed.retain(|_, entry| now.duration_since(entry.last) < RESET_AFTER);
+            let oldest = failed.iter().min_by_key(|(_, entry)| entry.last).map(|(address, _)| *address);
             if failed.len() >= ADDRESSES_MAX {
                 oldest.map(|address| failed.remove(&address));
             }
         }
-        let one = failed.entry(address).or_insert(Failures { times: 0, last: now });
-        if now.duration_since(one.last) >= RESET_AFTER {
-            one.times = 0;
+        let entry = failed.entry(address).or_insert(Failures { times: 0, last: now });
+        if now.duration_since(entry.last) >= RESET_AFTER {
+            entry.times = 0;
         }
-        (one.times, one.last) = (one.times.saturating_add(1), now);
+        (entry.times, entry.last) = (entry.times.saturating_add(1), now);
     }
 }
 

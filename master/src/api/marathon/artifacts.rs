@@ -40,8 +40,8 @@ pub(crate) async fn put(
     let constraints = Constraints::new().size_limit(limit);
     let mut parts = Multipart::with_constraints(chunk_stream(body), boundary, constraints);
     let mut field = file(&mut parts).await?;
-    let named = field.file_name().map(str::to_string).filter(|_| path.is_empty());
-    let path = ArtifactPath::parse(&named.unwrap_or(path))?;
+    let file_name = field.file_name().map(str::to_string).filter(|_| path.is_empty());
+    let path = ArtifactPath::parse(&file_name.unwrap_or(path))?;
     let mut incoming = store.begin().await?;
     while let Some(chunk) = field.chunk().await.map_err(multipart)? {
         incoming.write(&chunk).await?;
@@ -49,11 +49,11 @@ pub(crate) async fn put(
     let location = location(call, &path);
     let replaced = incoming.commit(path).await?;
     let status = if replaced { StatusCode::OK } else { StatusCode::CREATED };
-    let mut answer = reply::empty(status);
+    let mut response = reply::empty(status);
     if let Ok(location) = HeaderValue::try_from(location) {
-        answer.headers_mut().insert(header::LOCATION, location);
+        response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 async fn file<'a>(parts: &mut Multipart<'a>) -> Result<Field<'a>, ApiError> {
@@ -106,10 +106,10 @@ pub(crate) async fn get(call: &RequestContext, path: &str) -> Result<Reply, ApiE
         let _open = &permit;
         chunk
     });
-    let mut answer =
+    let mut response =
         reply::typed(StatusCode::OK, "application/octet-stream", Body::from_stream(chunks));
-    answer.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
-    Ok(answer)
+    response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+    Ok(response)
 }
 
 /// `DELETE /v2/artifacts/{path}`.

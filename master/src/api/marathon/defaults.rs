@@ -6,20 +6,20 @@ use serde_json::{Map, Value};
 /// pod, a group (processed recursively) or a list of these.
 pub(crate) fn name_networks(definition: &mut Value, name: &str) {
     match definition {
-        Value::Array(all) => all.iter_mut().for_each(|one| name_networks(one, name)),
-        Value::Object(one) => {
-            let networks = one.get_mut("networks").and_then(Value::as_array_mut);
+        Value::Array(all) => all.iter_mut().for_each(|item| name_networks(item, name)),
+        Value::Object(item) => {
+            let networks = item.get_mut("networks").and_then(Value::as_array_mut);
             for network in networks.into_iter().flatten().filter_map(Value::as_object_mut) {
                 let mode = network.get("mode").and_then(Value::as_str).unwrap_or("container");
                 if mode.eq_ignore_ascii_case("container") {
                     fill(network, "name", name);
                 }
             }
-            if let Some(address) = one.get_mut("ipAddress").and_then(Value::as_object_mut) {
+            if let Some(address) = item.get_mut("ipAddress").and_then(Value::as_object_mut) {
                 fill(address, "networkName", name);
             }
             for key in ["apps", "groups"] {
-                if let Some(below) = one.get_mut(key) {
+                if let Some(below) = item.get_mut(key) {
                     name_networks(below, name);
                 }
             }

@@ -28,7 +28,7 @@ pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
     if call.method != Method::GET || !accepts_event_stream(call) {
         return Err(ApiError::MethodNotAllowed);
     }
-    let wanted = EventFilter {
+    let filter = EventFilter {
         types: call.query.all("event_type").map(str::to_string).collect(),
         include_native: call.query.flag("own", false),
     };
@@ -40,7 +40,7 @@ pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
     let events = call
         .api()
         .events
-        .attach(call.client_ip(), wanted, cut)
+        .attach(call.client_ip(), filter, cut)
         .ok_or(ApiError::TooManyEventStreams { max: STREAMS_MAX })?;
     let feed = Feed { events, format, stop: call.shared.shutdown.clone() };
     let body = Body::from_stream(futures_util::stream::unfold(feed, next));
@@ -49,8 +49,8 @@ pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
 
 /// Returns whether the client explicitly accepts an event stream; `*/*` is not enough.
 fn accepts_event_stream(call: &RequestContext) -> bool {
-    let named = |value: &str| value.to_ascii_lowercase().contains(EVENT_STREAM);
-    call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(named)
+    let is_event_stream = |value: &str| value.to_ascii_lowercase().contains(EVENT_STREAM);
+    call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(is_event_stream)
 }
 
 struct Feed {
@@ -103,7 +103,7 @@ fn callback_url(call: &RequestContext) -> String {
 
 /// Publishes an event and returns it as the response.
 fn publish_and_respond(call: &RequestContext, body: EventBody) -> Reply {
-    let answer = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
+    let response = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
     call.api().events.publish(body);
-    answer
+    response
 }

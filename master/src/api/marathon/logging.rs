@@ -37,45 +37,45 @@ pub(crate) fn list(call: &RequestContext) -> Reply {
 pub(crate) async fn set(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let change = read(&body::json(&call.headers, body).await?)?;
     let level = LogLevel::parse(change.level).unwrap_or(LogLevel::Info);
-    let lasting = change.duration_seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    let duration = change.duration_seconds.map(|seconds| Duration::from_secs(seconds.into()));
     let levels = &call.api().levels;
     levels
-        .set(&change.logger, level, lasting)
+        .set(&change.logger, level, duration)
         .map_err(|error| ApiError::Argument(error.to_string()))?;
     tracing::info!(logger = change.logger, level = change.level, "log level changed");
-    let mut answer = reply::json(StatusCode::OK, &change);
-    let most = levels.max_level();
+    let mut response = reply::json(StatusCode::OK, &change);
+    let max_level = levels.max_level();
     let rank = |level| LogLevel::ALL.iter().position(|l| *l == level);
-    if rank(level) < rank(most) {
-        let most = most.as_str();
-        let warning = format!("199 bramble \"this build contains no lines below {most}\"");
+    if rank(level) < rank(max_level) {
+        let max_level = max_level.as_str();
+        let warning = format!("199 bramble \"this build contains no lines below {max_level}\"");
         if let Ok(warning) = HeaderValue::try_from(warning) {
-            answer.headers_mut().insert(header::WARNING, warning);
+            response.headers_mut().insert(header::WARNING, warning);
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn read(body: &Value) -> Result<Change, ApiError> {
     let mut wrong = Vec::new();
     let mut text = |key: &str| match body.get(key) {
         Some(Value::String(text)) => Some(text.clone()),
-        given => {
-            let code = given.map_or("error.path.missing", |_| "error.expected.jsstring");
+        other => {
+            let code = other.map_or("error.path.missing", |_| "error.expected.jsstring");
             wrong.push(FieldError::new(format!("/{key}"), code));
             None
         }
     };
-    let (logger, word) = (text("logger"), text("level"));
-    let level = word.as_deref().and_then(LogLevel::parse).map(LogLevel::as_str);
-    if word.is_some() && level.is_none() {
+    let (logger, level_name) = (text("logger"), text("level"));
+    let level = level_name.as_deref().and_then(LogLevel::parse).map(LogLevel::as_str);
+    if level_name.is_some() && level.is_none() {
         wrong.push(FieldError::new("/level", "error.unknown.enum.literal"));
     }
     let duration_seconds = match body.get("durationSeconds") {
         None | Some(Value::Null) => None,
-        Some(given) => {
-            let seconds = given.as_u64().and_then(|seconds| u32::try_from(seconds).ok());
-            let code = match given.as_f64() {
+        Some(other) => {
+            let seconds = other.as_u64().and_then(|seconds| u32::try_from(seconds).ok());
+            let code = match other.as_f64() {
                 None => "error.expected.jsnumber",
                 Some(seconds) if seconds > f64::from(u32::MAX) => "error.max",
                 Some(_) => "error.min",

@@ -51,12 +51,12 @@ struct Master {
 
 /// Serves a Mesos master endpoint.
 pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let asked = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
+    let endpoint = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
     let live = LiveAgents::of(call);
     let (masters, address) = (masters(call), call.shared.advertised_address());
     let body = call.api().store.read(|state| {
         let view = View { call, state, offers: &live.offers, address: &address };
-        match asked {
+        match endpoint {
             MasterEndpoint::State => view.state(&masters),
             MasterEndpoint::Summary => json!({
                 "hostname": leader(&masters),
@@ -153,9 +153,9 @@ fn names(call: &RequestContext) -> DnsRecords {
 fn enumerate(names: &DnsRecords) -> Value {
     let tasks = names.all().flat_map(|(id, name, tasks)| {
         let label = services::label_of(id);
-        tasks.into_iter().map(move |(backend, own)| {
+        tasks.into_iter().map(move |(backend, task_name)| {
             let record = |name: &str| json!({ "name": format!("{name}."), "host": backend.ip, "rtype": "A" });
-            json!({ "name": label, "id": backend.task_id, "records": [record(&name), record(&own)] })
+            json!({ "name": label, "id": backend.task_id, "records": [record(&name), record(&task_name)] })
         })
     });
     json!({ "frameworks": [{ "name": "marathon", "tasks": tasks.collect::<Vec<_>>() }] })
@@ -169,27 +169,27 @@ fn leader(masters: &[Master]) -> &str {
 /// address. Other masters are listed at the address that the leader sees, and the leader itself at
 /// the address that the client used.
 fn masters(call: &RequestContext) -> Vec<Master> {
-    let own = &call.api().node_id;
+    let local_id = &call.api().node_id;
     let views = call.api().store.read(|state| {
-        call.api().roster.as_ref().map(|roster| roster.views(state)).unwrap_or_default()
+        call.api().roster.as_ref().map(|membership| membership.views(state)).unwrap_or_default()
     });
-    let seen: BTreeMap<&str, &String> =
+    let addresses: BTreeMap<&str, &String> =
         views.iter().filter_map(|view| Some((view.id.as_str(), view.addresses.first()?))).collect();
     call.api().store.read(|state| {
-        let known = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
-        let leads = call.shared.is_leader();
+        let master_nodes = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+        let is_leader = call.shared.is_leader();
         let all: BTreeSet<&NodeId> =
-            known.map(|node| &node.id).chain(Some(own).filter(|_| leads)).collect();
+            master_nodes.map(|node| &node.id).chain(Some(local_id).filter(|_| is_leader)).collect();
         let master = |id: &NodeId| {
             let reached = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
-            let address = match id == own {
+            let address = match id == local_id {
                 true => call.host(),
                 false => {
-                    seen.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
+                    addresses.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
                 }
             };
             let ip = reached.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
-            Master { is_leader: leads && id == own, ip }
+            Master { is_leader: is_leader && id == local_id, ip }
         };
         all.into_iter().map(master).filter(|master| !master.ip.is_empty()).collect()
     })
@@ -383,22 +383,22 @@ impl View<'_> {
             .state
             .apps
             .values()
-            .flat_map(|record| record.ends.iter().map(move |end| (record, end)));
-        all.map(|(record, end)| self.completed_task(record, end)).collect()
+            .flat_map(|record| record.ends.iter().map(move |exit| (record, exit)));
+        all.map(|(record, exit)| self.completed_task(record, exit)).collect()
     }
 
-    fn completed_task(&self, record: &AppRecord, end: &TaskExit) -> Value {
+    fn completed_task(&self, record: &AppRecord, exit: &TaskExit) -> Value {
         json!({
-            "id": end.task_id.as_str(),
+            "id": exit.task_id.as_str(),
             "name": record.app.id.task_name(),
             "framework_id": self.cluster(),
             "executor_id": "",
-            "slave_id": end.agent_id.as_str(),
-            "state": end.state.as_str(),
+            "slave_id": exit.agent_id.as_str(),
+            "state": exit.state.as_str(),
             "role": ROLE,
             "resources": resources(&record.app.resources, ""),
             "labels": [],
-            "statuses": [{ "state": end.state.as_str(), "timestamp": seconds(end.at) }],
+            "statuses": [{ "state": exit.state.as_str(), "timestamp": seconds(exit.at) }],
         })
     }
 }
@@ -412,8 +412,8 @@ fn ports(app: &App, task: &Task) -> Vec<Value> {
             mapped.map(|m| (m.protocol, &m.name)).collect()
         }
     };
-    let named = task.ports.iter().zip(defined);
-    named
+    let pairs = task.ports.iter().zip(defined);
+    pairs
         .map(|(number, (protocol, name))| {
             let mut port = json!({ "number": number, "protocol": protocol.as_str() });
             if let Some(name) = name {

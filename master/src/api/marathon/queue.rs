@@ -33,18 +33,18 @@ fn waiting<'a>(
     now: Time,
     offers: bool,
 ) -> Option<QueuedApp<'a>> {
-    let own = || state.instances_of(&record.app.id);
-    let since = own().filter(|i| i.is_waiting()).map(|i| i.since).min()?;
+    let instances = || state.instances_of(&record.app.id);
+    let since = instances().filter(|i| i.is_waiting()).map(|i| i.since).min()?;
     let entry = view.refusals(&record.app.id).unwrap_or_default();
     Some(QueuedApp {
         app: &record.app,
-        count: own().filter(|i| i.is_waiting()).count() as u32,
+        count: instances().filter(|i| i.is_waiting()).count() as u32,
         since,
         delay_left_ms: record.delay.until.since_ms(now),
         processed_offers: entry.processed_offers,
         unused_offers: entry.unused_offers,
         last_unused_at: entry.last_unused_at,
-        last_used_at: own().filter_map(|i| i.task.as_ref()).map(|t| t.staged_at).max(),
+        last_used_at: instances().filter_map(|i| i.task.as_ref()).map(|t| t.staged_at).max(),
         last_offers: entry.last_offers.len() as u64,
         last_declined: entry.last_declined().into_iter().collect(),
         declined: entry.declined.iter().map(|(reason, count)| (*reason, *count)).collect(),

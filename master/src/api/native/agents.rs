@@ -23,18 +23,18 @@ const VALUE_BYTES_MAX: usize = 1024;
 /// `GET agents`.
 pub(in crate::api) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
-    let answer = call.api().store.read(|state| views(state, &live));
-    Ok(reply::json(StatusCode::OK, &answer))
+    let response = call.api().store.read(|state| views(state, &live));
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `GET agents/{agent}`.
 pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
-    let answer = call.api().store.read(|state| {
+    let response = call.api().store.read(|state| {
         let agent = find(state, name)?;
         Ok::<_, ApiError>(view(state, agent, &live))
     })?;
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `PATCH agents/{agent}`: changes attributes and roles, and responds with the updated agent.
@@ -49,9 +49,9 @@ pub(in crate::api) async fn change(
         let form = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
         ApiError::Argument(format!("{form}: {error}"))
     })?;
-    let wanted = validate_patch(patch)?;
-    tracing::info!(%agent_id, change = ?wanted, "changing agent settings");
-    change::commit(call, Command::ChangeAgent { agent_id, change: wanted }).await?;
+    let validated = validate_patch(patch)?;
+    tracing::info!(%agent_id, change = ?validated, "changing agent settings");
+    change::commit(call, Command::ChangeAgent { agent_id, change: validated }).await?;
     one(call, name)
 }
 
@@ -60,9 +60,9 @@ pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiErr
     if let Some(agent) = state.agents.get(&AgentId::new(name)) {
         return Ok(agent);
     }
-    let named: Vec<&Agent> = state.agents.values().filter(|a| a.name == name).collect();
-    let begun = || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
-    let found: Vec<&Agent> = if named.is_empty() { begun() } else { named };
+    let by_name: Vec<&Agent> = state.agents.values().filter(|a| a.name == name).collect();
+    let by_id_prefix = || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
+    let found: Vec<&Agent> = if by_name.is_empty() { by_id_prefix() } else { by_name };
     match found.as_slice() {
         [] => Err(ApiError::AgentUnknown(name.into())),
         [one] => Ok(one),
@@ -102,8 +102,8 @@ fn validate_patch(patch: AgentPatch) -> Result<AgentChange, ApiError> {
 
 fn is_valid_name(name: &str) -> bool {
     let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
-    let taken = ["hostname", "@hostname"].contains(&name);
-    fits && !taken && !name.chars().any(|c| c.is_whitespace() || c.is_control())
+    let reserved = ["hostname", "@hostname"].contains(&name);
+    fits && !reserved && !name.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
 /// Returns whether a role name is valid under Mesos' rules.
@@ -158,11 +158,11 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
 }
 
 fn hardware(vitals: &Vitals) -> HardwareView {
-    let word = |trouble: Occurrence| trouble.as_str().to_string();
+    let label = |occurrence: Occurrence| occurrence.as_str().to_string();
     HardwareView {
         temperature: vitals.temperature_c,
-        undervoltage: vitals.undervoltage.map(word),
-        throttled: vitals.throttled.map(word),
+        undervoltage: vitals.undervoltage.map(label),
+        throttled: vitals.throttled.map(label),
         disk_wear: vitals.wear_percent,
         disk_left: vitals.disk_left_mib,
         written_gib: vitals.written_gib,
@@ -173,7 +173,7 @@ fn hardware(vitals: &Vitals) -> HardwareView {
 }
 
 fn device_view(state: &State, agent_id: &AgentId, device: &OfferedDevice) -> DeviceView {
-    let holds = |task: &&Task| task.devices.iter().any(|held| held.key == device.key);
+    let holds = |task: &&Task| task.devices.iter().any(|assigned| assigned.key == device.key);
     let tasks = state.tasks_on(agent_id).map(|(_, task)| task).filter(holds);
     DeviceView {
         ids: device.ids.clone(),
@@ -254,11 +254,11 @@ mod tests {
         ];
         for (body, problem) in rows {
             let patch: AgentPatch = serde_json::from_str(body).expect("well formed");
-            let said = validate_patch(patch).err().map(|error| error.to_string());
-            match (problem, &said) {
+            let message = validate_patch(patch).err().map(|error| error.to_string());
+            match (problem, &message) {
                 (None, None) => {}
-                (Some(part), Some(said)) if said.contains(part) => {}
-                _ => panic!("{body}: {said:?}"),
+                (Some(part), Some(message)) if message.contains(part) => {}
+                _ => panic!("{body}: {message:?}"),
             }
         }
         assert!(serde_json::from_str::<AgentPatch>(r#"{"role":["a"]}"#).is_err());

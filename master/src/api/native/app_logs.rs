@@ -40,7 +40,7 @@ pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<R
         return Err(ApiError::AppUnknown(id.clone()));
     }
     let permit = stream_permit(&call.shared)?;
-    let (pieces, output) = mpsc::channel(CHUNKS_MAX);
+    let (chunks, output) = mpsc::channel(CHUNKS_MAX);
     let (shared, id) = (call.shared.clone(), id.clone());
     let options = LogOptions::of(call)?;
     tokio::spawn(async move {
@@ -48,21 +48,21 @@ pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<R
         tokio::select! {
             () = shared.shutdown.cancelled() => {}
             // The client has disconnected.
-            () = pieces.closed() => {}
-            () = gather(&shared, &id, options, &pieces) => {}
+            () = chunks.closed() => {}
+            () = gather(&shared, &id, options, &chunks) => {}
         }
     });
     let next = |mut output: mpsc::Receiver<Vec<u8>>| async move {
-        let piece = output.recv().await?;
-        Some((Ok::<_, Infallible>(Bytes::from(piece)), output))
+        let chunk = output.recv().await?;
+        Some((Ok::<_, Infallible>(Bytes::from(chunk)), output))
     };
     let body = Body::from_stream(futures_util::stream::unfold(output, next));
-    let mut answer = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
+    let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
     // A task's output is untrusted text: a browser must not display it as a web page.
-    answer
+    response
         .headers_mut()
         .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    Ok(answer)
+    Ok(response)
 }
 
 /// Reads the output of each task. With `follow`, also picks up tasks that start later.
@@ -70,27 +70,27 @@ async fn gather(
     shared: &Arc<Shared>,
     id: &AppId,
     options: LogOptions,
-    pieces: &mpsc::Sender<Vec<u8>>,
+    chunks: &mpsc::Sender<Vec<u8>>,
 ) {
     let follow = options.follow;
-    let (mut reading, mut known) = (JoinSet::new(), BTreeSet::new());
+    let (mut reading, mut tracked) = (JoinSet::new(), BTreeSet::new());
     let mut changes = shared.api.store.watch();
     loop {
         changes.mark_unchanged();
         let now = shared.api.store.read(|state| sources(state, id));
         for source in now {
-            if reading.len() >= TASKS_MAX * 2 || !known.insert(source.clone()) {
+            if reading.len() >= TASKS_MAX * 2 || !tracked.insert(source.clone()) {
                 continue;
             }
             for stderr in [false, true] {
                 let request = options.request(source.task_id.clone(), stderr);
-                reading.spawn(copy(shared.clone(), source.clone(), request, pieces.clone()));
+                reading.spawn(copy(shared.clone(), source.clone(), request, chunks.clone()));
             }
         }
         tokio::select! {
-            ended = reading.join_next() => {
-                let waits = ended.is_none() && follow;
-                if ended.is_none() && (!waits || changes.changed().await.is_err()) {
+            finished = reading.join_next() => {
+                let waits = finished.is_none() && follow;
+                if finished.is_none() && (!waits || changes.changed().await.is_err()) {
                     return;
                 }
             }
@@ -105,8 +105,8 @@ fn sources(state: &State, id: &AppId) -> Vec<Source> {
     let all = started.flat_map(|task| {
         let source =
             |task_id| Source { task_id, agent_id: task.agent_id.clone(), host: task.host.clone() };
-        let of_container = |one: &bramble_core::model::TaskContainer| {
-            task.id.of_container(&one.status.name).map(source)
+        let of_container = |container: &bramble_core::model::TaskContainer| {
+            task.id.of_container(&container.status.name).map(source)
         };
         match task.containers.is_empty() {
             true => vec![source(task.id.clone())],
@@ -120,7 +120,7 @@ async fn copy(
     shared: Arc<Shared>,
     source: Source,
     request: StreamRequest,
-    pieces: mpsc::Sender<Vec<u8>>,
+    chunks: mpsc::Sender<Vec<u8>>,
 ) {
     // A task without output has no log yet.
     let Ok(mut stream) = open(&shared.api, &source.agent_id, request).await else { return };
@@ -128,11 +128,11 @@ async fn copy(
     let instance: String = instance.chars().take(INSTANCE_CHARS).collect();
     let mut lines = LinePrefixer::new(format!("{} {instance} | ", source.host));
     while let Ok(Some(chunk)) = stream.receive.read_chunk(RELAY_BYTES, true).await {
-        let whole = lines.push(&chunk.bytes);
-        if !whole.is_empty() && pieces.send(whole).await.is_err() {
+        let complete_lines = lines.push(&chunk.bytes);
+        if !complete_lines.is_empty() && chunks.send(complete_lines).await.is_err() {
             return;
         }
     }
     // A send error means that the client has disconnected.
-    let _ = pieces.send(lines.flush()).await;
+    let _ = chunks.send(lines.flush()).await;
 }

@@ -33,14 +33,14 @@ pub(in crate::api) async fn encrypted_backup(
 async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec<u8>, ApiError> {
     let source = call.api().backup.clone();
     // Encoding a large state takes a while.
-    let made = move || {
-        let plain = source()?;
-        passphrase.map_or(Ok(plain.clone()), |passphrase| backup::seal(&plain, &passphrase))
+    let export = move || {
+        let plaintext = source()?;
+        passphrase.map_or(Ok(plaintext.clone()), |passphrase| backup::seal(&plaintext, &passphrase))
     };
-    let made = tokio::task::spawn_blocking(made).await;
+    let export = tokio::task::spawn_blocking(export).await;
     let failed = |error: &dyn std::error::Error| {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         ApiError::Backup(format!("{error}{cause}"))
     };
-    made.map_err(|e| failed(&e))?.map_err(|e| failed(&e))
+    export.map_err(|e| failed(&e))?.map_err(|e| failed(&e))
 }

@@ -9,6 +9,6 @@ use http::StatusCode;
 /// `GET certificates`.
 pub(in crate::api) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
     let present = call.api().certificates.as_ref().map(|present| present());
-    let answer = HostCertificates { certificates: present.unwrap_or_default() };
-    Ok(reply::json(StatusCode::OK, &answer))
+    let response = HostCertificates { certificates: present.unwrap_or_default() };
+    Ok(reply::json(StatusCode::OK, &response))
 }

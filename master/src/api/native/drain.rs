@@ -15,8 +15,8 @@ use http::StatusCode;
 
 /// `GET agents/{agent}/drain`.
 pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let answer = call.api().store.read(|state| view(state, name))?;
-    Ok(reply::json(StatusCode::OK, &answer))
+    let response = call.api().store.read(|state| view(state, name))?;
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `POST` and `DELETE agents/{agent}/drain`. Both are idempotent.

@@ -41,19 +41,19 @@ pub(in crate::api) async fn exec(
         let (_permit, access) = (permit, access);
         match upgrade.await {
             Ok(upgraded) => {
-                let ended = relay(TokioIo::new(upgraded), stream, access.revoked.clone()).await;
-                tracing::debug!(name, ?ended, "exec session ended");
+                let result = relay(TokioIo::new(upgraded), stream, access.revoked.clone()).await;
+                tracing::debug!(name, ?result, "exec session ended");
             }
             Err(error) => {
                 tracing::debug!(name, %error, "exec upgrade failed");
             }
         }
     });
-    let mut answer = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
-    let headers = answer.headers_mut();
+    let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
+    let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static(EXEC_UPGRADE));
-    Ok(answer)
+    Ok(response)
 }
 
 /// Starts the requested command inside a task.
@@ -106,7 +106,7 @@ async fn relay(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
-    let ended = {
+    let result = {
         let input = forward_input(&mut from_client, &mut agent.send);
         tokio::pin!(input);
         tokio::select! {
@@ -125,7 +125,7 @@ async fn relay(
     // These calls fail only if the stream is already closed, which is the desired outcome.
     let _ = agent.send.finish();
     let _ = agent.receive.stop(0u32.into());
-    ended
+    result
 }
 
 /// Copies the client's input to the command until the client disconnects.
@@ -134,9 +134,9 @@ async fn forward_input(
     command: &mut (impl AsyncWrite + Unpin),
 ) {
     let mut buffer = vec![0; INPUT_BYTES];
-    let mut taken = true;
+    let mut writable = true;
     while let Ok(count @ 1..) = client.read(&mut buffer).await {
         // A command that has exited accepts no more input, but its output may still be in transit.
-        taken = taken && command.write_all(&buffer[..count]).await.is_ok();
+        writable = writable && command.write_all(&buffer[..count]).await.is_ok();
     }
 }

@@ -13,13 +13,13 @@ use http::StatusCode;
 /// Responds with where a definition's tasks would be placed, without changing anything.
 pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
     let offers = call.api().offers.current();
-    let answer = call.api().store.read(|state| view(state, app, forecast(state, offers, app)));
-    reply::json(StatusCode::OK, &answer)
+    let response = call.api().store.read(|state| view(state, app, forecast(state, offers, app)));
+    reply::json(StatusCode::OK, &response)
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
     let Forecast {
-        desired: wanted,
+        desired: desired,
         placements: landings,
         unplaced,
         blockers: in_the_way,
@@ -44,8 +44,8 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
     }
     ForecastView {
         app: app.id.0.clone(),
-        wanted,
-        considered: wanted.min(INSTANCES_CONSIDERED_MAX),
+        wanted: desired,
+        considered: desired.min(INSTANCES_CONSIDERED_MAX),
         placements: landings.into_iter().map(placement).collect(),
         unplaced,
         agents,

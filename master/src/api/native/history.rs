@@ -11,12 +11,12 @@ use http::StatusCode;
 
 /// `GET history/{app}`.
 pub(in crate::api) fn history(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let answer = call.api().store.read(|state| {
+    let response = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         let changes = record.notes.iter().rev().map(|note| change(record, note)).collect();
         Ok::<_, ApiError>(AppHistory { changes })
     })?;
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {

@@ -37,12 +37,12 @@ pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiErro
 /// Returns the images on the connected agents.
 pub(in crate::api) async fn all(call: &RequestContext) -> Vec<ImageView> {
     let agents = call.api().streams.connected();
-    let held =
+    let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
-    let held = join_all(agents.iter().map(held)).await;
+    let agent_images = join_all(agents.iter().map(agent_images)).await;
     let mut all = Vec::new();
-    for (agent, held) in agents.iter().zip(held) {
-        match held {
+    for (agent, agent_images) in agents.iter().zip(agent_images) {
+        match agent_images {
             Ok(images) => all.extend(images.into_iter().map(|image| (agent.clone(), image))),
             Err(error) => {
                 tracing::warn!(agent_id = %agent, %error, "failed to list images on agent")
@@ -53,9 +53,9 @@ pub(in crate::api) async fn all(call: &RequestContext) -> Vec<ImageView> {
 }
 
 /// Groups images by reference, digest and platform, listing the agents that have each image.
-fn merge(held: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
+fn merge(agent_images: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
     let mut merged: BTreeMap<(String, String, String), ImageView> = BTreeMap::new();
-    for (agent, image) in held {
+    for (agent, image) in agent_images {
         let key = (image.reference.clone(), image.platform.clone(), image.digest.clone());
         let view = merged.entry(key).or_insert_with(|| ImageView {
             reference: image.reference,
@@ -83,7 +83,7 @@ pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result
         None => (wait_for_agents(call).await?, true),
     };
     let mut opened = Vec::new();
-    let mut away = Vec::new();
+    let mut unreachable = Vec::new();
     for agent in agents {
         let mut stream = match name.is_some() || file.is_some() {
             true => open(call.api(), &agent, named_request.clone()).await,
@@ -96,14 +96,14 @@ pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result
         match stream {
             Ok(stream) => opened.push((agent, stream)),
             // When the agent reconnects, it fetches images from the others on demand.
-            Err(error) if all => away.push((agent, error)),
+            Err(error) if all => unreachable.push((agent, error)),
             Err(error) => return Err(error),
         }
     }
     if opened.is_empty() {
-        return Err(away.pop().map_or(ApiError::NoAgent, |(_, error)| error));
+        return Err(unreachable.pop().map_or(ApiError::NoAgent, |(_, error)| error));
     }
-    for (agent_id, error) in &away {
+    for (agent_id, error) in &unreachable {
         tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
     start_upload(call, opened, archive, Some(call.shared.clone()))
@@ -131,9 +131,9 @@ async fn record_names(shared: &Shared, images: &[ImageView]) {
 /// agents that had it.
 pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     if !call.query.flag("force", false) {
-        let wanted = qualified_name(name);
+        let reference = qualified_name(name);
         let user =
-            call.api().store.read(|state| Some(state.image_users().get(&wanted)?.id.clone()));
+            call.api().store.read(|state| Some(state.image_users().get(&reference)?.id.clone()));
         if let Some(app) = user {
             return Err(ApiError::ImageInUse { name: name.into(), app });
         }
@@ -148,12 +148,12 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
 /// `DELETE images`: removes all images that no version of any app uses.
 pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
     let agents = call.api().streams.connected();
-    let held =
+    let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
-    let held = join_all(agents.iter().map(held)).await.into_iter().flatten().flatten();
-    let held: BTreeSet<String> = held.map(|image| image.reference).collect();
-    let named = call.api().store.read(referenced_images);
-    let unused: Vec<String> = held.into_iter().filter(|name| !named.contains(name)).collect();
+    let agent_images = join_all(agents.iter().map(agent_images)).await.into_iter().flatten().flatten();
+    let agent_images: BTreeSet<String> = agent_images.map(|image| image.reference).collect();
+    let referenced = call.api().store.read(referenced_images);
+    let unused: Vec<String> = agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
     let images = match unused.is_empty() {
         true => BTreeMap::new(),
         false => remove_all(call, unused).await?,
@@ -176,20 +176,20 @@ async fn remove_all(
     let request = StreamRequest::RemoveImages { references };
     let agents = call.api().streams.connected();
     let removed = |agent| query_agent::<Vec<String>>(call.api(), agent, request.clone());
-    let answers = join_all(agents.iter().map(removed)).await;
-    let (mut images, mut refusal) = (BTreeMap::new(), None);
-    for (agent, answer) in agents.iter().zip(answers) {
-        match answer {
+    let responses = join_all(agents.iter().map(removed)).await;
+    let (mut images, mut last_error) = (BTreeMap::new(), None);
+    for (agent, response) in agents.iter().zip(responses) {
+        match response {
             Ok(names) => {
                 for name in names {
                     images.entry(name).or_insert_with(Vec::new).push(agent.to_string());
                 }
             }
-            Err(error) => refusal = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    if let (true, Some(refusal)) = (images.is_empty(), refusal) {
-        return Err(refusal);
+    if let (true, Some(last_error)) = (images.is_empty(), last_error) {
+        return Err(last_error);
     }
     if !images.is_empty() && call.api().store.read(|state| state.level) >= level::IMAGE_NAMES {
         let names = images.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
@@ -262,11 +262,11 @@ async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError
 
 /// Finds an agent by id or node name.
 fn find_agent(call: &RequestContext, name: &str) -> Result<AgentId, ApiError> {
-    let known = call.api().store.read(|state| {
+    let found = call.api().store.read(|state| {
         let mut agents = state.agents.values();
         agents.find(|a| a.id.as_str() == name || a.name == name).map(|a| a.id.clone())
     });
-    known.ok_or_else(|| ApiError::Argument(format!("agent '{name}' does not exist")))
+    found.ok_or_else(|| ApiError::Argument(format!("agent '{name}' does not exist")))
 }
 
 /// Copies the archive to every agent while relaying their progress. The last line reports the
@@ -382,12 +382,12 @@ fn combine_results(
             |line: &fn(String) -> LoadLine| matches!(line(String::new()), LoadLine::Lost(_));
         verdicts.retain(|(_, verdict)| !matches!(verdict, Err((line, _)) if is_lost(line)));
     }
-    let alone = verdicts.len() == 1;
+    let single_agent = verdicts.len() == 1;
     let mut all = Vec::new();
     for (agent, verdict) in verdicts {
         match verdict {
             Ok(images) => all.extend(images.into_iter().map(|image| (agent.clone(), image))),
-            Err((line, reason)) if alone => return line(reason),
+            Err((line, reason)) if single_agent => return line(reason),
             Err((line, reason)) => return line(format!("agent {agent}: {reason}")),
         }
     }
@@ -445,11 +445,11 @@ mod tests {
             (a.clone(), image("x", 5)),
             (b.clone(), image("x", 4)),
         ]);
-        let seen: Vec<_> = merged
+        let actual: Vec<_> = merged
             .iter()
             .map(|i| (i.reference.as_str(), i.created_unix_s, i.agents.join(",")))
             .collect();
-        assert_eq!(seen, [("x", 4, "a,b".to_string()), ("y", 9, "a".to_string())]);
+        assert_eq!(actual, [("x", 4, "a,b".to_string()), ("y", 9, "a".to_string())]);
     }
 
     #[test]
@@ -459,12 +459,12 @@ mod tests {
         assert_eq!(combine_results(vec![(a.clone(), bad())]), LoadLine::Failed("truncated".into()));
         let two = combine_results(vec![(a, Ok(vec![image("x", 1)])), (b, bad())]);
         assert_eq!(two, LoadLine::Failed("agent b: truncated".into()));
-        let gone = || Err((LoadLine::Lost as fn(String) -> LoadLine, "gone".to_string()));
+        let lost = || Err((LoadLine::Lost as fn(String) -> LoadLine, "gone".to_string()));
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
-        let one = combine_results(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), gone())]);
-        assert!(matches!(one, LoadLine::Done(images) if images[0].agents == ["a"]));
+        let combined = combine_results(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), lost())]);
+        assert!(matches!(combined, LoadLine::Done(images) if images[0].agents == ["a"]));
         assert_eq!(
-            combine_results(vec![(a, gone()), (b, gone())]),
+            combine_results(vec![(a, lost()), (b, lost())]),
             LoadLine::Lost("agent a: gone".into())
         );
     }

@@ -29,12 +29,12 @@ pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Re
     };
     let relay = Relay { stream, stop: call.shared.shutdown.clone(), _permit: permit };
     let body = Body::from_stream(futures_util::stream::unfold(relay, next));
-    let mut answer = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
+    let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
     // A task's output is untrusted text: a browser must not display it as a web page.
-    answer
+    response
         .headers_mut()
         .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    Ok(answer)
+    Ok(response)
 }
 
 /// The query parameters that both log endpoints accept.

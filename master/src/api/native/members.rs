@@ -24,8 +24,8 @@ pub(in crate::api) fn masters(call: &RequestContext) -> Result<Reply, ApiError> 
 /// # Errors
 /// This node is not a master.
 pub(in crate::api) fn views(call: &RequestContext) -> Result<Vec<MasterView>, ApiError> {
-    let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
-    let mut views = call.api().store.read(|state| roster.views(state));
+    let membership = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
+    let mut views = call.api().store.read(|state| membership.views(state));
     // A follower serves this request only if no leader responds, but Raft still reports the last
     // known leader.
     views.iter_mut().for_each(|view| view.leader &= call.shared.is_leader());
@@ -49,8 +49,8 @@ pub(in crate::api) async fn remove_node(
     match removed.map_err(ApiError::from) {
         Ok(removed) => Ok(reply::json(StatusCode::OK, &removed)),
         Err(ApiError::Ambiguous { name, candidates, .. }) => {
-            let away = unreachable_nodes(call, &candidates);
-            Err(ApiError::Ambiguous { name, candidates, away })
+            let unreachable = unreachable_nodes(call, &candidates);
+            Err(ApiError::Ambiguous { name, candidates, away: unreachable })
         }
         Err(error) => Err(error),
     }
@@ -59,15 +59,15 @@ pub(in crate::api) async fn remove_node(
 /// Returns the nodes that have no session with this leader and no recent contact as masters.
 fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
     let live = LiveAgents::of(call);
-    let roster = call.api().roster.as_ref();
-    let masters = call.api().store.read(|state| roster.map(|roster| roster.views(state)));
-    let answers = |id: &String| {
+    let membership = call.api().roster.as_ref();
+    let masters = call.api().store.read(|state| membership.map(|membership| membership.views(state)));
+    let responds = |id: &String| {
         masters.iter().flatten().filter(|master| master.id == *id).any(|master| {
             master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_SECONDS)
         })
     };
-    let here = |id: &String| live.is_connected(&AgentId::new(id.as_str())) || answers(id);
-    ids.iter().filter(|id| !here(id)).cloned().collect()
+    let is_reachable = |id: &String| live.is_connected(&AgentId::new(id.as_str())) || responds(id);
+    ids.iter().filter(|id| !is_reachable(id)).cloned().collect()
 }
 
 /// `POST token/rotate`. Clients that may not see the token may not replace it either.

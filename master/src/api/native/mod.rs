@@ -83,11 +83,11 @@ async fn open(api: &Api, agent: &AgentId, request: StreamRequest) -> Result<Agen
 /// Builds the error for an unreachable agent, using its name instead of its id.
 fn unreachable_error(api: &Api, agent: AgentId) -> ApiError {
     let now = api.store.now();
-    let known = api.store.read(|state| {
+    let found = api.store.read(|state| {
         let name = state.agents.get(&agent)?.name.clone();
         Some((name, state.away.get(&agent).map(|since| now.since_ms(*since) / 1000)))
     });
-    match known {
+    match found {
         Some((name, seconds)) => ApiError::AgentUnreachable { name, seconds: seconds.unwrap_or(0) },
         None => ApiError::Stream(StreamError::AgentNotConnected(agent)),
     }
@@ -100,8 +100,8 @@ async fn query_agent<T: DeserializeOwned>(
     request: StreamRequest,
 ) -> Result<T, ApiError> {
     let stream = open(api, agent, request).await?;
-    let answer = tokio::time::timeout(AGENT_TIMEOUT, stream.read_response()).await;
-    answer.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)
+    let response = tokio::time::timeout(AGENT_TIMEOUT, stream.read_response()).await;
+    response.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)
 }
 
 /// Acquires a permit for a new stream, or fails if the limit has been reached.

@@ -18,11 +18,11 @@ use http::StatusCode;
 
 /// `GET os`: the OS slots of every node, or the error for a node that does not respond.
 pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let machines: Vec<OsView> = call.api().store.read(|state| {
+    let nodes: Vec<OsView> = call.api().store.read(|state| {
         let agents = state.agents.values().map(|agent| view(&agent.id, &agent.name, false));
         agents.chain(masters_only(state)).collect()
     });
-    let views = join_all(machines.into_iter().map(|view| async move {
+    let views = join_all(nodes.into_iter().map(|view| async move {
         match slots(call, &AgentId::new(view.agent_id.as_str())).await {
             Ok(slots) => OsView { slots: Some(slots), ..view },
             Err(error) => OsView { message: Some(error.to_string()), ..view },
@@ -66,9 +66,9 @@ pub(in crate::api) async fn try_spare(
     call: &RequestContext,
     name: &str,
 ) -> Result<Reply, ApiError> {
-    let alone = call.query.flag("alone", false);
+    let standalone = call.query.flag("alone", false);
     let drained = call.query.flag("drained", false);
-    send_os_request(call, name, OsRequest::Try { alone, drained }).await
+    send_os_request(call, name, OsRequest::Try { alone: standalone, drained }).await
 }
 
 /// `POST agents/{agent}/os/confirm`.

@@ -9,11 +9,11 @@ pub(super) async fn outage(call: &RequestContext) -> Option<AlertView> {
         return None;
     }
     Some(match call.api().dismissal() {
-        Some(dismissal) => AlertView {
+        Some(rejection) => AlertView {
             kind: "node-refused".into(),
             subject: call.shared.hostname.clone(),
-            what: dismissal.reason().into(),
-            remedy: dismissal.message(),
+            what: rejection.reason().into(),
+            remedy: rejection.message(),
         },
         None => AlertView::no_quorum(&call.api().no_leader_reason().await),
     })
@@ -22,7 +22,7 @@ pub(super) async fn outage(call: &RequestContext) -> Option<AlertView> {
 /// Returns the leader's alerts about under-replicated data.
 pub(super) fn data_at_risk(call: &RequestContext) -> Vec<AlertView> {
     let api = call.api();
-    let lost = api.roster.iter().flat_map(|roster| roster.membership.lost_logs());
+    let lost = api.roster.iter().flat_map(|handle| handle.membership.lost_logs());
     let names =
         lost.filter_map(|id| api.store.read(|state| Some(state.nodes.get(&id)?.name.clone())));
     let logs = names.map(|name| AlertView {

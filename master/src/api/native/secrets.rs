@@ -20,10 +20,10 @@ use serde_json::Value;
 
 /// `GET secrets`.
 pub(in crate::api) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let answer = call.api().store.read(|state| Secrets {
+    let response = call.api().store.read(|state| Secrets {
         secrets: state.secrets.iter().map(|(name, record)| view(state, name, record)).collect(),
     });
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.

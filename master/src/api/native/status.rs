@@ -17,7 +17,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
     let live = super::agents::LiveAgents::of(call);
     let vitals = live.offers.iter().map(|o| (o.agent_id.clone(), o.vitals.clone())).collect();
     let now = call.shared.api.store.now();
-    let mut answer = call.api().store.read(|state| Status {
+    let mut response = call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
         node: shared.hostname.clone(),
         version: env!("CARGO_PKG_VERSION").to_string(),
@@ -29,16 +29,16 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         pods: state.pods().count() as u64,
         tasks: active(state).count() as u64,
         deployments: state.deployments.len() as u64,
-        verdict: verdict.map(|dismissal| dismissal.message()),
+        verdict: verdict.map(|rejection| rejection.message()),
         clones: call.api().callers.cloned(|id| name_of(state, id)),
         attention: active_alerts(state, &vitals, now).iter().map(AlertView::from).collect(),
     });
-    answer.attention.extend(super::outage::data_at_risk(call));
+    response.attention.extend(super::outage::data_at_risk(call));
     if let Some(outage) = outage {
         // The other alerts are derived from a state that is out of date.
-        answer.attention = vec![outage];
+        response.attention = vec![outage];
     }
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `GET node`.

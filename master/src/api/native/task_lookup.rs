@@ -25,14 +25,14 @@ impl TaskMatch {
                 running,
             }];
         }
-        let one = |container: &TaskContainer| {
+        let to_match = |container: &TaskContainer| {
             Some(TaskMatch {
                 task_id: task.id.of_container(&container.status.name)?,
                 agent_id: agent_id.clone(),
                 running: container.status.state == TaskState::Running,
             })
         };
-        task.containers.iter().filter_map(one).collect()
+        task.containers.iter().filter_map(to_match).collect()
     }
 }
 
@@ -59,9 +59,9 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
     if let Some((pod, container)) = path.rsplit_once('/')
         && let Some(record) = state.pod(&AppId::new(pod))
     {
-        let ends = format!(".{container}.");
-        let named = |found: &TaskMatch| found.task_id.as_str().contains(&ends);
-        return unique_match(name, of_app(state, record).into_iter().filter(named).collect());
+        let infix = format!(".{container}.");
+        let is_container = |found: &TaskMatch| found.task_id.as_str().contains(&infix);
+        return unique_match(name, of_app(state, record).into_iter().filter(is_container).collect());
     }
     unique_match(name, all().filter(|found| found.task_id.as_str().starts_with(name)).collect())
 }
@@ -82,14 +82,14 @@ fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     if let Some(task) = best {
         return TaskMatch::all_of(task);
     }
-    let last = record.ends.last().map(|end| (&end.task_id, &end.agent_id));
+    let last = record.ends.last().map(|exit| (&exit.task_id, &exit.agent_id));
     let failed = record.last_failure.as_ref().map(|failure| (&failure.task_id, &failure.agent_id));
-    let Some((ended, agent_id)) = last.or(failed) else { return Vec::new() };
+    let Some((exited_id, agent_id)) = last.or(failed) else { return Vec::new() };
     let found = |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };
     match &record.app.pod {
-        None => vec![found(ended.clone())],
+        None => vec![found(exited_id.clone())],
         Some(pod) => {
-            let ids = pod.containers.iter().filter_map(|c| ended.of_container(&c.name));
+            let ids = pod.containers.iter().filter_map(|c| exited_id.of_container(&c.name));
             ids.map(found).collect()
         }
     }

@@ -37,8 +37,8 @@ pub(in crate::api) async fn terminal(
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
     const WEBSOCKET: &str = "websocket";
-    let asks = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(WEBSOCKET.as_bytes());
-    let upgrade = upgrade.filter(|_| call.headers.get(header::UPGRADE).is_some_and(asks));
+    let is_websocket = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(WEBSOCKET.as_bytes());
+    let upgrade = upgrade.filter(|_| call.headers.get(header::UPGRADE).is_some_and(is_websocket));
     let key = call.headers.get(header::SEC_WEBSOCKET_KEY);
     let (Some(upgrade), Some(key)) = (upgrade, key) else {
         return Err(ApiError::UpgradeNeeded(WEBSOCKET));
@@ -55,14 +55,14 @@ pub(in crate::api) async fn terminal(
             () = relay_session(browser, stream) => {}
         }
     });
-    let mut answer = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
-    let headers = answer.headers_mut();
+    let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
+    let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static(WEBSOCKET));
     if let Ok(accept) = HeaderValue::from_str(&accept) {
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 async fn relay_session(browser: Browser, agent: AgentStream) {

@@ -27,10 +27,10 @@ pub(in crate::api) async fn translate(
         false => compose(&text, &project, &|_| None),
     };
     // Translating a large file is slow enough to block the async runtime.
-    let made = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
+    let result = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
     let Translation { apps, mut notes } =
-        made.map_err(|error| ApiError::Argument(error.to_string()))?;
-    let taken: BTreeMap<u16, String> = call.api().store.read(|state| {
+        result.map_err(|error| ApiError::Argument(error.to_string()))?;
+    let used_ports: BTreeMap<u16, String> = call.api().store.read(|state| {
         let ports = state.apps.keys().flat_map(|id| {
             let of_app = services::ports_of(state, id).into_iter();
             of_app
@@ -39,7 +39,7 @@ pub(in crate::api) async fn translate(
         });
         ports.collect()
     });
-    notes.splice(0..0, port_conflicts(&apps, &taken));
-    let answer = TranslatedDefinition { definition: Translation::definition(apps), notes };
-    Ok(reply::json(StatusCode::OK, &answer))
+    notes.splice(0..0, port_conflicts(&apps, &used_ports));
+    let response = TranslatedDefinition { definition: Translation::definition(apps), notes };
+    Ok(reply::json(StatusCode::OK, &response))
 }

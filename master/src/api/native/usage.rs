@@ -18,7 +18,7 @@ pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiErr
     let measured = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
     let measured = join_all(agents.iter().map(measured)).await;
     // Filter to the apps that the user may see.
-    let answer: Vec<NodeUsageView> = call.api().store.read(|state| {
+    let response: Vec<NodeUsageView> = call.api().store.read(|state| {
         let of = |(id, measured): (&AgentId, Result<UsageReport, ApiError>)| {
             let mut measured = measured.ok()?;
             measured.tasks.retain(|task| state.apps.contains_key(&task.app));
@@ -28,7 +28,7 @@ pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiErr
         };
         agents.iter().zip(measured).filter_map(of).collect()
     });
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// Returns an app's usage summed over all nodes, newest step first.

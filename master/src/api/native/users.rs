@@ -68,13 +68,13 @@ struct TokenChange {
 
 /// `GET whoami`.
 pub(in crate::api) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
-    let answer = match &call.principal {
+    let response = match &call.principal {
         Principal::User(login) => {
             WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
         }
         Principal::Trusted | Principal::Unverified => WhoAmI::default(),
     };
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `GET users`.
@@ -91,16 +91,16 @@ pub(in crate::api) async fn put_user(
 ) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let Change { password, current_password, create, rights, grant } = read(&bytes, USER_FORM)?;
+    let Change { password, current_password, create, rights: permissions, grant } = read(&bytes, USER_FORM)?;
     let present = call.api().store.read(|state| Some(state.users.get(name)?.rights.clone()));
-    let known = present.is_some();
-    if known && create {
+    let exists = present.is_some();
+    if exists && create {
         return Err(ApiError::Argument(format!("user '{name}' already exists")));
     }
     if password.is_some() && call.principal.user().is_some_and(|login| login.name == name) {
         require_password(call, current_password).await?;
     }
-    if !known && !grant.is_empty() && password.is_none() {
+    if !exists && !grant.is_empty() && password.is_none() {
         return Err(ApiError::Argument("a new user needs a password".into()));
     }
     let password = match password {
@@ -109,17 +109,17 @@ pub(in crate::api) async fn put_user(
         Some(password) => Some(hashed(password).await?),
         None => None,
     };
-    if !known && grant.is_empty() && rights.as_ref().is_none_or(BTreeMap::is_empty) {
+    if !exists && grant.is_empty() && permissions.as_ref().is_none_or(BTreeMap::is_empty) {
         let text = "a new user needs a role, for example {\"rights\": {\"/\": \"view\"}}";
         return Err(ApiError::Argument(text.into()));
     }
-    let mut rights = rights.map(groups).transpose()?;
+    let mut permissions = permissions.map(groups).transpose()?;
     if !grant.is_empty() {
-        rights.get_or_insert(present.unwrap_or_default()).extend(groups(grant)?);
+        permissions.get_or_insert(present.unwrap_or_default()).extend(groups(grant)?);
     }
-    commit(call, name, UserChange::Put { password, rights }).await?;
+    commit(call, name, UserChange::Put { password, rights: permissions }).await?;
     enable_https(call).await;
-    let status = if known { StatusCode::OK } else { StatusCode::CREATED };
+    let status = if exists { StatusCode::OK } else { StatusCode::CREATED };
     user_response(call, name, status)
 }
 
@@ -130,9 +130,9 @@ pub(in crate::api) async fn put_administrator(
     password: &str,
 ) -> Result<(), ApiError> {
     let name = checked(name.trim())?;
-    let (password, rights) = (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
-    let rights = Some([rights].into());
-    commit(call, name, UserChange::Put { password: Some(password), rights }).await?;
+    let (password, permissions) = (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
+    let permissions = Some([permissions].into());
+    commit(call, name, UserChange::Put { password: Some(password), rights: permissions }).await?;
     enable_https(call).await;
     Ok(())
 }
@@ -181,15 +181,15 @@ pub(in crate::api) async fn put_token(
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
     let expires_at = confirm(call, current_password).await?.limit(expires_at);
     let token = login::new_token();
-    let kept = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
-    commit(call, user, UserChange::PutToken { name: name.into(), token: kept }).await?;
-    let answer = NewToken {
+    let stored = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
+    commit(call, user, UserChange::PutToken { name: name.into(), token: stored }).await?;
+    let response = NewToken {
         user: user.into(),
         name: name.into(),
         token: String::from_utf8_lossy(token.expose()).into_owned(),
         expires_at: expires_at.map(timestamp::format),
     };
-    Ok(reply::json(StatusCode::CREATED, &answer))
+    Ok(reply::json(StatusCode::CREATED, &response))
 }
 
 /// `DELETE users/{user}/tokens/{token}`.
@@ -282,8 +282,8 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
         UserChange::Remove => user.rights.clear(),
         UserChange::RemoveToken { name } => _ = user.tokens.remove(&name),
         UserChange::PutToken { .. } => {}
-        UserChange::Put { password, rights } => {
-            user.rights = rights.unwrap_or(user.rights);
+        UserChange::Put { password, rights: permissions } => {
+            user.rights = permissions.unwrap_or(user.rights);
             user.password = password.or(user.password).filter(|password| !password.is_empty());
         }
     }
@@ -347,8 +347,8 @@ async fn hashed(password: String) -> Result<String, ApiError> {
     hash.ok_or(ApiError::TooManyRequests)
 }
 
-fn groups(rights: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
-    let group = |(path, grade): (String, Role)| {
+fn groups(permissions: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
+    let group = |(path, role): (String, Role)| {
         let inner = path.trim_matches('/');
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
         if !inner.chars().all(good) || inner.contains("//") {
@@ -358,9 +358,9 @@ fn groups(rights: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
             );
             return Err(ApiError::Argument(text));
         }
-        Ok((GroupId::new(format!("/{inner}")), grade))
+        Ok((GroupId::new(format!("/{inner}")), role))
     };
-    rights.into_iter().map(group).collect()
+    permissions.into_iter().map(group).collect()
 }
 
 fn user_response(call: &RequestContext, name: &str, status: StatusCode) -> Result<Reply, ApiError> {

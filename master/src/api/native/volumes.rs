@@ -28,13 +28,13 @@ pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     let found =
         |agent| query_agent::<Vec<VolumeSummary>>(call.api(), agent, StreamRequest::ListVolumes);
     let found = join_all(agents.iter().map(found)).await;
-    let (mut sizes, mut answered) = (BTreeMap::new(), BTreeSet::new());
+    let (mut sizes, mut responded) = (BTreeMap::new(), BTreeSet::new());
     for (agent, found) in agents.into_iter().zip(found) {
         match found {
             Ok(volumes) => {
                 let sized = |v: VolumeSummary| ((agent.clone(), v.id), v.size_bytes);
                 sizes.extend(volumes.into_iter().map(sized));
-                answered.insert(agent);
+                responded.insert(agent);
             }
             Err(error) => {
                 tracing::warn!(agent_id = %agent, %error, "failed to list volumes on agent")
@@ -45,12 +45,12 @@ pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     // mistaken for an orphan.
     let mut views = call.api().store.read(volumes_in_state);
     for (key, view) in &mut views {
-        let nothing = answered.contains(&key.0).then_some(0);
+        let nothing = responded.contains(&key.0).then_some(0);
         view.used_bytes = sizes.remove(key).or(nothing);
     }
     let names = call.api().store.read(|state| {
         let name = |id: &AgentId| state.agents.get(id).map(|agent| agent.name.clone());
-        answered.iter().map(|id| (id.clone(), name(id).unwrap_or_default())).collect()
+        responded.iter().map(|id| (id.clone(), name(id).unwrap_or_default())).collect()
     });
     let names: BTreeMap<AgentId, String> = names;
     for ((agent_id, id), used) in sizes {
@@ -116,14 +116,14 @@ fn view(agent_id: &AgentId, host: String, id: &VolumeId, state: VolumeState) -> 
 /// `DELETE volumes/{id}`: releases the volume of a parked instance, or an orphaned volume, and
 /// responds with it.
 pub(in crate::api) async fn remove(call: &RequestContext, id: &str) -> Result<Reply, ApiError> {
-    let named = views(call).await.into_iter().find(|view| view.id == id);
-    let named = named.ok_or_else(|| ApiError::VolumeUnknown(id.into()))?;
-    let (agent_id, id) = (AgentId::new(named.agent_id.clone()), VolumeId::new(id));
-    if named.state == VolumeState::Used {
+    let volume = views(call).await.into_iter().find(|view| view.id == id);
+    let volume = volume.ok_or_else(|| ApiError::VolumeUnknown(id.into()))?;
+    let (agent_id, id) = (AgentId::new(volume.agent_id.clone()), VolumeId::new(id));
+    if volume.state == VolumeState::Used {
         let in_use = Rejection::VolumeInUse(id);
         return Err(crate::propose::ProposeError::Rejected(in_use).into());
     }
     tracing::info!(volume_id = %id, %agent_id, "releasing volume");
     change::commit(call, Command::GiveUpVolume { agent_id, id }).await?;
-    Ok(reply::json(StatusCode::OK, &named))
+    Ok(reply::json(StatusCode::OK, &volume))
 }

@@ -29,14 +29,14 @@ const PROGRESS_MAX: usize = 10;
 /// `GET /v1/bramble/why/{app}`.
 pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
-    let answer = {
+    let response = {
         let store = &call.api().store;
         store.read(|state| explain(state, offers, id, store.now()))
     };
-    let mut answer = answer.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-    answer.outage = super::outage::outage(call).await;
-    answer.unread_metric = call.api().queue.metric_error(id);
-    Ok(reply::json(StatusCode::OK, &answer))
+    let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+    response.outage = super::outage::outage(call).await;
+    response.unread_metric = call.api().queue.metric_error(id);
+    Ok(reply::json(StatusCode::OK, &response))
 }
 
 /// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
@@ -44,7 +44,7 @@ pub(in crate::api) fn ended(call: &RequestContext) -> Reply {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
         let of = |record: &AppRecord| {
-            record.ends.iter().map(|end| end_view(record, end, store.now())).collect::<Vec<_>>()
+            record.ends.iter().map(|exit| end_view(record, exit, store.now())).collect::<Vec<_>>()
         };
         state.apps.values().flat_map(of).collect()
     });
@@ -62,7 +62,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         delay_seconds: record.delay.until.since_ms(now).div_ceil(SECOND_MS),
         deployments: state.deployments_touching(id).map(|d| d.id.0.clone()).collect(),
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),
-        ends: record.ends.iter().map(|end| end_view(record, end, now)).collect(),
+        ends: record.ends.iter().map(|exit| end_view(record, exit, now)).collect(),
         avoided: avoided(state, record, now),
         taken_back: record
             .taken_back
@@ -83,34 +83,34 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             why.waiting += u32::from(instance.is_waiting());
             continue;
         };
-        let own = state.app_of(instance).unwrap_or(&record.app);
-        if let Some(patience) = state.toleration(instance) {
-            why.progress.push((task.id.0.clone(), describe_unreachable(patience, now)));
+        let instance_app = state.app_of(instance).unwrap_or(&record.app);
+        if let Some(toleration) = state.toleration(instance) {
+            why.progress.push((task.id.0.clone(), describe_unreachable(toleration, now)));
             continue;
         }
         match task.state {
             TaskState::Staging | TaskState::Starting => why.staging += 1,
             TaskState::Running => {
                 why.running += 1;
-                why.not_ready += u32::from(!own.is_ready(task));
+                why.not_ready += u32::from(!instance_app.is_ready(task));
             }
             _ => continue,
         }
         let verdict = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, verdict)| verdict);
-        let stays = own.is_resident();
-        let moving = |why: &String| match stays {
+        let resident = instance_app.is_resident();
+        let moving = |why: &String| match resident {
             true => format!("cannot move because its data is on this node, although {why}"),
             false => format!("will move when another node is available: {why}"),
         };
-        let words = task
+        let message = task
             .misplaced
             .as_ref()
             .map(moving)
             .or_else(|| describe_resize(task, verdict))
-            .or_else(|| (!own.is_ready(task)).then(|| describe_progress(own, task)))
+            .or_else(|| (!instance_app.is_ready(task)).then(|| describe_progress(instance_app, task)))
             .or_else(|| describe_restarts(task));
-        if let Some(words) = words.filter(|_| why.progress.len() < PROGRESS_MAX) {
-            why.progress.push((task.id.0.clone(), words));
+        if let Some(message) = message.filter(|_| why.progress.len() < PROGRESS_MAX) {
+            why.progress.push((task.id.0.clone(), message));
         }
     }
     Some(why)
@@ -132,13 +132,13 @@ fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
 }
 
 fn describe_autoscaling(record: &AppRecord) -> Option<String> {
-    let own = |note: &AuditRecord| match &note.deed {
+    let describe_note = |note: &AuditRecord| match &note.deed {
         AuditEntry::Scaled { before, instances, reason } if note.at == record.app.version => {
             Some(format!("autoscaled from {before} to {instances}: {reason}"))
         }
         _ => None,
     };
-    record.notes.iter().find_map(own)
+    record.notes.iter().find_map(describe_note)
 }
 
 /// Returns a message for each node that cannot reach the app's tasks on another node.
@@ -149,7 +149,7 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
     let mut found = Vec::new();
     for offer in offers {
         let alerts =
-            offer.vitals.alerts.iter().filter(|one| one.kind == HostAlertKind::PeerUnreachable);
+            offer.vitals.alerts.iter().filter(|host_alert| host_alert.kind == HostAlertKind::PeerUnreachable);
         for ip in alerts.flat_map(|alert| alert.detail.split(' ')) {
             found.extend(hosts.values().filter(|host| host.reach.ip == ip).map(|host| {
                 format!(
@@ -181,20 +181,20 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictVi
     lost
 }
 
-fn end_view(record: &AppRecord, end: &TaskExit, now: Time) -> TaskExitView {
+fn end_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitView {
     TaskExitView {
         app: record.app.id.0.clone(),
-        task_id: end.task_id.0.clone(),
-        host: end.host.clone(),
-        state: end.state.as_str().into(),
-        message: end.message.clone(),
-        reason: end.reason,
-        exit_code: end.exit_code,
-        at: timestamp::format(end.at),
-        seconds_ago: now.since_ms(end.at) / SECOND_MS,
-        ran_seconds: end.started_at.map(|started| end.at.since_ms(started) / SECOND_MS),
-        restarts: end.restarts,
-        last_words: end.last_words.clone(),
+        task_id: exit.task_id.0.clone(),
+        host: exit.host.clone(),
+        state: exit.state.as_str().into(),
+        message: exit.message.clone(),
+        reason: exit.reason,
+        exit_code: exit.exit_code,
+        at: timestamp::format(exit.at),
+        seconds_ago: now.since_ms(exit.at) / SECOND_MS,
+        ran_seconds: exit.started_at.map(|started| exit.at.since_ms(started) / SECOND_MS),
+        restarts: exit.restarts,
+        last_words: exit.last_words.clone(),
     }
 }
 
@@ -232,14 +232,14 @@ fn rollback_target_view(app: &App) -> RollbackTargetView {
 }
 
 /// Describes what will happen to a task whose agent is unreachable.
-fn describe_unreachable(patience: Toleration, now: Time) -> String {
+fn describe_unreachable(toleration: Toleration, now: Time) -> String {
     let seconds = |at: Time| at.since_ms(now).div_ceil(SECOND_MS);
     let coming = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
-    match (coming(patience.inactive), coming(patience.expunge), patience.expunge) {
+    match (coming(toleration.inactive), coming(toleration.expunge), toleration.expunge) {
         (Some(replaced), ..) => {
             format!("its agent is unreachable; will be replaced in {replaced} s")
         }
-        (None, Some(gone), _) => format!("its agent is unreachable; will be expunged in {gone} s"),
+        (None, Some(expunge_in), _) => format!("its agent is unreachable; will be expunged in {expunge_in} s"),
         (None, None, Some(_)) => "its agent is unreachable; being expunged".into(),
         (None, None, None) => "its agent is unreachable; waiting for it to reconnect".into(),
     }
@@ -274,8 +274,8 @@ fn describe_progress(app: &App, task: &Task) -> String {
     if task.healthy == Some(true) || !app.has_health_checks() {
         return "running, but its readiness check has not passed yet".into();
     }
-    let sick = task.containers.iter().find(|c| c.status.healthy == Some(false));
-    if let Some(container) = sick {
+    let unhealthy = task.containers.iter().find(|c| c.status.healthy == Some(false));
+    if let Some(container) = unhealthy {
         return format!("running, but the health check of {} is failing", container.status.name);
     }
     let cause = task.probes.health.iter().find_map(|h| h.last_failure_cause.as_deref());

@@ -30,9 +30,9 @@ use tokio_util::task::AbortOnDropHandle;
 /// Forwards a request to `node`.
 pub(super) async fn forward(
     call: &RequestContext,
-    kept: &mut ReplayableContent,
+    content: &mut ReplayableContent,
     node: &NodeId,
-    aim: ForwardTarget,
+    forward_target: ForwardTarget,
 ) -> Attempt {
     let masters = &call.api().masters;
     let pipe = match tokio::time::timeout(CONNECT_TIMEOUT, masters.open(node)).await {
@@ -44,7 +44,7 @@ pub(super) async fn forward(
         }
         Err(_) => return Attempt::NotExecuted,
     };
-    let permit = match kept.upgrade.is_some() {
+    let permit = match content.upgrade.is_some() {
         // An upgraded connection outlives its request, so it counts as a stream.
         true => match call.shared.streams.clone().try_acquire_owned() {
             Ok(permit) => Some(permit),
@@ -53,19 +53,19 @@ pub(super) async fn forward(
         false => None,
     };
     let Ok((mut sender, connection)) = connect(pipe).await else { return Attempt::NotExecuted };
-    let answer = sender.send_request(request(call, kept, aim));
+    let response = sender.send_request(request(call, content, forward_target));
     // While the sender exists, hyper 1.12 may lose a request whose connection closes at that
     // moment, and the response never arrives.
     drop(sender);
-    let answer = tokio::select! {
-        answer = answer => answer,
+    let response = tokio::select! {
+        response = response => response,
         // Detecting a dead link takes seconds, and a new leader is usually elected sooner.
         () = leader_lost(call, node) => return Attempt::Indeterminate,
     };
-    match answer {
-        Ok(answer) if is_not_leader(&answer) => Attempt::NotExecuted,
-        Ok(answer) => {
-            Attempt::Completed(Ok(relay_response(call, kept, answer, connection, permit)))
+    match response {
+        Ok(response) if is_not_leader(&response) => Attempt::NotExecuted,
+        Ok(response) => {
+            Attempt::Completed(Ok(relay_response(call, content, response, connection, permit)))
         }
         Err(error) => {
             tracing::debug!(%node, %error, "forwarded request failed");
@@ -89,20 +89,20 @@ async fn connect(pipe: BoxPipe) -> hyper::Result<(SendRequest<Body>, Connection)
 
 fn request(
     call: &RequestContext,
-    kept: &mut ReplayableContent,
-    aim: ForwardTarget,
+    content: &mut ReplayableContent,
+    forward_target: ForwardTarget,
 ) -> Request<Body> {
-    let upgrades = kept.upgrade.is_some();
-    let own = call.shared.address();
+    let upgrades = content.upgrade.is_some();
+    let local_address = call.shared.address();
     let user = match &call.principal {
         Principal::Trusted => None,
         Principal::User(login) => Some(login.name.as_str()),
         Principal::Unverified => Some(UNCHECKED),
     };
-    let mut request = Request::new(kept.body());
+    let mut request = Request::new(content.body());
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
-    *request.headers_mut() = head::request(&call.headers, (call.peer, user), aim, &own, upgrades);
+    *request.headers_mut() = head::request(&call.headers, (call.peer, user), forward_target, &local_address, upgrades);
     request
 }
 
@@ -110,9 +110,9 @@ fn request(
 /// requests.
 async fn leader_lost(call: &RequestContext, node: &NodeId) {
     let masters = &call.api().masters;
-    let (mut lead, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
+    let (mut route, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
-        if lead.wait_for(|lead| !lead.routes_to(node)).await.is_err() {
+        if route.wait_for(|route| !route.routes_to(node)).await.is_err() {
             // This node is shutting down, which also closes the connection.
             std::future::pending::<()>().await;
         }
@@ -123,48 +123,48 @@ async fn leader_lost(call: &RequestContext, node: &NodeId) {
         if packets.is_none() || masters.packets(node) != packets {
             sleep_until(noticed + LOST_LEADER_GRACE).await;
         }
-        if !lead.borrow().routes_to(node) {
+        if !route.borrow().routes_to(node) {
             return;
         }
     }
 }
 
-fn is_not_leader(answer: &Response<Incoming>) -> bool {
-    answer.status() == StatusCode::SERVICE_UNAVAILABLE
-        && answer.headers().contains_key(NOT_LEADER_HEADER)
+fn is_not_leader(response: &Response<Incoming>) -> bool {
+    response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && response.headers().contains_key(NOT_LEADER_HEADER)
 }
 
 /// Converts another node's response into the response to the client.
 fn relay_response(
     call: &RequestContext,
-    kept: &mut ReplayableContent,
-    answer: Response<Incoming>,
+    content: &mut ReplayableContent,
+    response: Response<Incoming>,
     connection: Connection,
     permit: Option<OwnedSemaphorePermit>,
 ) -> Reply {
-    let own = call.shared.address();
-    let status = answer.status();
+    let local_address = call.shared.address();
+    let status = response.status();
     let switches = status == StatusCode::SWITCHING_PROTOCOLS;
-    let headers = head::response(status, answer.headers(), &own);
-    let body = match kept.upgrade.take().filter(|_| switches) {
+    let headers = head::response(status, response.headers(), &local_address);
+    let body = match content.upgrade.take().filter(|_| switches) {
         Some(client) => {
             let access = call.access.clone();
             tokio::spawn(async move {
                 let (_permit, access) = (permit, access);
-                let leader = hyper::upgrade::on(answer).await;
+                let leader = hyper::upgrade::on(response).await;
                 let _connection = connection;
                 let (Ok(leader), Ok(client)) = (leader, client.await) else { return };
                 let (client, leader) = (TokioIo::new(client), TokioIo::new(leader));
-                let ended = tokio::select! {
-                    ended = splice(client, leader) => ended,
+                let result = tokio::select! {
+                    result = splice(client, leader) => result,
                     () = access.revoked.cancelled() => Ok(()),
                 };
-                tracing::debug!(?ended, "upgraded connection between nodes closed");
+                tracing::debug!(?result, "upgraded connection between nodes closed");
             });
             Body::empty()
         }
         None => {
-            let (body, stop) = (answer.into_body(), call.shared.shutdown.clone());
+            let (body, stop) = (response.into_body(), call.shared.shutdown.clone());
             let stopped = Box::pin(async move { stop.cancelled().await });
             Body::new(ForwardedBody { body, stopped, _connection: connection })
         }

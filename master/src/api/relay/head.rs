@@ -60,7 +60,7 @@ pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
 /// Reads and removes the forwarding node's headers. Returns `None` if they are invalid.
 pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     let peer = headers.remove(PEER_HEADER)?;
-    let aim = headers.remove(AIM_HEADER)?;
+    let forward_target = headers.remove(AIM_HEADER)?;
     let user = headers.remove(USER_HEADER).map(|user| user.to_str().map(str::to_string));
     strip_internal_headers(headers);
     let peer = match peer.to_str().ok()? {
@@ -68,20 +68,20 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
         address => Peer::Tcp(address.parse().ok()?),
     };
     let user = user.transpose().ok()?;
-    let aim = match (aim.to_str().ok()?, &user) {
+    let forward_target = match (forward_target.to_str().ok()?, &user) {
         ("leader", None) | (LEADER_FOR_USER, Some(_)) => ForwardTarget::Leader,
         ("master", None) | (MASTER_FOR_USER, Some(_)) => ForwardTarget::Master,
         _ => return None,
     };
-    Some(Origin { peer, user, aim: Some(aim), secure: false })
+    Some(Origin { peer, user, aim: Some(forward_target), secure: false })
 }
 
-/// Builds the headers with which the node at `own` (`host:port`) forwards a request.
+/// Builds the headers with which the node at `local_address` (`host:port`) forwards a request.
 pub(crate) fn request(
     of: &HeaderMap,
     (peer, user): (Peer, Option<&str>),
-    aim: ForwardTarget,
-    own: &str,
+    forward_target: ForwardTarget,
+    local_address: &str,
     upgrades: bool,
 ) -> HeaderMap {
     let mut headers = end_to_end(of, upgrades);
@@ -95,26 +95,26 @@ pub(crate) fn request(
             SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()).to_string()
         }
     };
-    let aim = match (aim, user) {
+    let forward_target = match (forward_target, user) {
         (ForwardTarget::Leader, None) => "leader",
         (ForwardTarget::Master, None) => "master",
         (ForwardTarget::Leader, Some(_)) => LEADER_FOR_USER,
         (ForwardTarget::Master, Some(_)) => MASTER_FOR_USER,
     };
     insert(&mut headers, PEER_HEADER, &peer);
-    insert(&mut headers, AIM_HEADER, aim);
+    insert(&mut headers, AIM_HEADER, forward_target);
     if let Some(user) = user {
         insert(&mut headers, USER_HEADER, user);
     }
     if !headers.contains_key(HOST) {
-        insert(&mut headers, HOST, own);
+        insert(&mut headers, HOST, local_address);
     }
-    add_via(&mut headers, own);
+    add_via(&mut headers, local_address);
     headers
 }
 
-/// Builds the headers with which the node at `own` forwards a response.
-pub(crate) fn response(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderMap {
+/// Builds the headers with which the node at `local_address` forwards a response.
+pub(crate) fn response(status: StatusCode, of: &HeaderMap, local_address: &str) -> HeaderMap {
     let mut headers = end_to_end(of, status == StatusCode::SWITCHING_PROTOCOLS);
     if status == StatusCode::UPGRADE_REQUIRED
         && let Some(protocol) = of.get(UPGRADE)
@@ -122,22 +122,22 @@ pub(crate) fn response(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderM
         // In a 426 response, the header is advice to the client and does not apply to this hop.
         headers.insert(UPGRADE, protocol.clone());
     }
-    add_via(&mut headers, own);
+    add_via(&mut headers, local_address);
     headers
 }
 
 /// Returns whether this node has already forwarded the request.
-pub(crate) fn is_loop(headers: &HeaderMap, own: &str) -> bool {
-    let own = via(own);
-    headers.get_all(VIA_HEADER).iter().any(|value| value.as_bytes() == own.as_bytes())
+pub(crate) fn is_loop(headers: &HeaderMap, local_address: &str) -> bool {
+    let local_address = via(local_address);
+    headers.get_all(VIA_HEADER).iter().any(|value| value.as_bytes() == local_address.as_bytes())
 }
 
-fn via(own: &str) -> String {
-    format!("1.1 {own}")
+fn via(local_address: &str) -> String {
+    format!("1.1 {local_address}")
 }
 
-fn add_via(headers: &mut HeaderMap, own: &str) {
-    if let Ok(value) = HeaderValue::from_str(&via(own)) {
+fn add_via(headers: &mut HeaderMap, local_address: &str) {
+    if let Ok(value) = HeaderValue::from_str(&via(local_address)) {
         headers.append(VIA_HEADER, value);
     }
 }
@@ -151,7 +151,7 @@ fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
 /// Returns the headers without the hop-by-hop ones (RFC 9110, 7.6.1).
 fn end_to_end(of: &HeaderMap, upgrades: bool) -> HeaderMap {
     let mut headers = of.clone();
-    let named: Vec<HeaderName> = of
+    let listed: Vec<HeaderName> = of
         .get_all(CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
@@ -169,7 +169,7 @@ fn end_to_end(of: &HeaderMap, upgrades: bool) -> HeaderMap {
         TRANSFER_ENCODING,
         UPGRADE,
     ];
-    for name in named.into_iter().chain(of_connection) {
+    for name in listed.into_iter().chain(of_connection) {
         headers.remove(name);
     }
     if upgrades && let Some(protocol) = of.get(UPGRADE) {
@@ -193,12 +193,12 @@ mod tests {
     #[test]
     fn internal_headers_round_trip() {
         let tcp = Peer::Tcp("[::1]:4000".parse().unwrap());
-        for (peer, aim) in [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)] {
+        for (peer, forward_target) in [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)] {
             let client = headers(&[("x-bramble-peer", "10.0.0.1:1"), ("x-bramble-aim", "leader")]);
-            let mut sent = request(&client, (peer, Some("joe")), aim, "n1:8080", false);
+            let mut sent = request(&client, (peer, Some("joe")), forward_target, "n1:8080", false);
             let user = Some("joe".to_string());
             let origin = origin(&mut sent).expect("an origin");
-            assert_eq!((origin.peer, origin.user, origin.aim), (peer, user, Some(aim)));
+            assert_eq!((origin.peer, origin.user, origin.aim), (peer, user, Some(forward_target)));
             assert_eq!(sent, headers(&[("host", "n1:8080"), ("x-marathon-via", "1.1 n1:8080")]));
         }
         for wrong in [
@@ -231,11 +231,11 @@ mod tests {
         origin(&mut sent).unwrap();
         let left = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
         assert_eq!(sent, headers(&left));
-        let asked = headers(&[("connection", "upgrade"), ("upgrade", "x/1")]);
-        let passed = response(StatusCode::SWITCHING_PROTOCOLS, &asked, "n1:1");
+        let upgrade_headers = headers(&[("connection", "upgrade"), ("upgrade", "x/1")]);
+        let passed = response(StatusCode::SWITCHING_PROTOCOLS, &upgrade_headers, "n1:1");
         assert_eq!(
             (&passed[CONNECTION], &passed[UPGRADE]),
-            (&"Upgrade".parse().unwrap(), &asked[UPGRADE])
+            (&"Upgrade".parse().unwrap(), &upgrade_headers[UPGRADE])
         );
     }
 

@@ -86,21 +86,21 @@ pub(crate) async fn route_request(
     if target.resource.served_by == ServedBy::Node || call.method == Method::OPTIONS {
         return dispatch::serve_locally(&target, call, content).await;
     }
-    let mut kept = ReplayableContent::of(&target, &call.headers, content).await?;
+    let mut replayable = ReplayableContent::of(&target, &call.headers, content).await?;
     let reads = dispatch::is_read(&call.method);
-    let mut lead = call.api().masters.leader_route();
+    let mut route = call.api().masters.leader_route();
     let arrived = Instant::now();
     loop {
         // Do not forward from a rejected node. The leader would close the connection without
         // responding, which is indistinguishable from a lost response.
         if call.forward_target.is_none() && call.api().dismissal().is_some() {
-            return serve_without_leader(&target, call, kept).await;
+            return serve_without_leader(&target, call, replayable).await;
         }
-        let now = lead.borrow_and_update().clone();
-        match attempt(&target, call, &mut kept, now).await {
-            Attempt::Completed(answer) => {
+        let now = route.borrow_and_update().clone();
+        match attempt(&target, call, &mut replayable, now).await {
+            Attempt::Completed(response) => {
                 call.shared.leaderless_since.end();
-                return answer;
+                return response;
             }
             Attempt::Indeterminate
                 if !reads && target.resource.behavior != PathBehavior::Repeatable =>
@@ -110,18 +110,18 @@ pub(crate) async fn route_request(
             Attempt::NotExecuted | Attempt::Indeterminate => {}
         }
         // Leave retries to the node that the client contacted, which may know of another leader.
-        if call.forward_target == Some(ForwardTarget::Leader) || !kept.can_send() {
+        if call.forward_target == Some(ForwardTarget::Leader) || !replayable.can_send() {
             return Err(ApiError::NotLeader);
         }
         let since = call.shared.leaderless_since.begin();
         let deadline = if reads { since } else { arrived } + LEADER_TIMEOUT;
         if Instant::now() >= deadline {
-            return serve_without_leader(&target, call, kept).await;
+            return serve_without_leader(&target, call, replayable).await;
         }
         let again = deadline.min(Instant::now() + LEADER_RETRY_DELAY);
         tokio::select! {
-            changed = lead.changed() => if changed.is_err() {
-                return serve_without_leader(&target, call, kept).await;
+            changed = route.changed() => if changed.is_err() {
+                return serve_without_leader(&target, call, replayable).await;
             },
             () = tokio::time::sleep_until(again) => {}
         }
@@ -134,9 +134,9 @@ pub(crate) async fn query_leader(target: &RouteMatch, call: &RequestContext) -> 
         return None;
     };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
-    let mut kept = ReplayableContent::of(target, &call.headers, content).await.ok()?;
-    match forward(call, &mut kept, &leader, ForwardTarget::Leader).await {
-        Attempt::Completed(answer) => answer.ok(),
+    let mut replayable = ReplayableContent::of(target, &call.headers, content).await.ok()?;
+    match forward(call, &mut replayable, &leader, ForwardTarget::Leader).await {
+        Attempt::Completed(response) => response.ok(),
         Attempt::NotExecuted | Attempt::Indeterminate => None,
     }
 }
@@ -144,11 +144,11 @@ pub(crate) async fn query_leader(target: &RouteMatch, call: &RequestContext) -> 
 async fn attempt(
     target: &RouteMatch,
     call: &RequestContext,
-    kept: &mut ReplayableContent,
-    lead: LeaderRoute,
+    replayable: &mut ReplayableContent,
+    route: LeaderRoute,
 ) -> Attempt {
-    match lead {
-        LeaderRoute::Local { term } => serve_as_leader(target, call, kept, term).await,
+    match route {
+        LeaderRoute::Local { term } => serve_as_leader(target, call, replayable, term).await,
         LeaderRoute::NoLeader => Attempt::NotExecuted,
         LeaderRoute::Remote(_) if call.forward_target == Some(ForwardTarget::Leader) => {
             Attempt::NotExecuted
@@ -157,11 +157,11 @@ async fn attempt(
         _ if head::is_loop(&call.headers, &call.shared.address()) => {
             Attempt::Completed(Err(ApiError::ForwardingLoop))
         }
-        LeaderRoute::Remote(leader) => forward(call, kept, &leader, ForwardTarget::Leader).await,
+        LeaderRoute::Remote(leader) => forward(call, replayable, &leader, ForwardTarget::Leader).await,
         LeaderRoute::Masters(masters) => {
             for master in &masters {
-                match forward(call, kept, master, ForwardTarget::Master).await {
-                    Attempt::NotExecuted if kept.can_send() => {}
+                match forward(call, replayable, master, ForwardTarget::Master).await {
+                    Attempt::NotExecuted if replayable.can_send() => {}
                     Attempt::Indeterminate if dispatch::is_read(&call.method) => {}
                     settled => return settled,
                 }
@@ -175,15 +175,15 @@ async fn attempt(
 async fn serve_as_leader(
     target: &RouteMatch,
     call: &RequestContext,
-    kept: &mut ReplayableContent,
+    replayable: &mut ReplayableContent,
     term: u64,
 ) -> Attempt {
     let (api, reads) = (call.api(), dispatch::is_read(&call.method));
     if reads && api.gate.read_barrier().await.is_err() {
         return Attempt::NotExecuted;
     }
-    let answer = dispatch::serve_locally(target, call, kept.content()).await;
-    match answer {
+    let response = dispatch::serve_locally(target, call, replayable.content()).await;
+    match response {
         Err(ApiError::Propose(ProposeError::NotLeader)) => Attempt::NotExecuted,
         // A rejection that did not come from the Raft log is based on this node's state, which may
         // be stale.
@@ -193,7 +193,7 @@ async fn serve_as_leader(
                     && *api.masters.leader_route().borrow() == LeaderRoute::Local { term };
             if certain { Attempt::Completed(Err(error)) } else { Attempt::NotExecuted }
         }
-        answer => Attempt::Completed(answer),
+        response => Attempt::Completed(response),
     }
 }
 
@@ -201,66 +201,66 @@ async fn serve_as_leader(
 async fn serve_without_leader(
     target: &RouteMatch,
     call: &RequestContext,
-    mut kept: ReplayableContent,
+    mut replayable: ReplayableContent,
 ) -> Result<Reply, ApiError> {
-    let answers = target.resource.served_by;
+    let served_by = target.resource.served_by;
     if target.resource.path == LEADER_PATH {
         return Err(ApiError::NoLeader);
     }
     // The node that the client contacted may be running the task, and this node has no better
     // information.
-    if answers == ServedBy::Task && call.forward_target.is_some() {
+    if served_by == ServedBy::Task && call.forward_target.is_some() {
         return Err(ApiError::NotLeader);
     }
     let api = call.api();
-    let dismissal = api.dismissal();
-    let sayable = match (api.knows_cluster(), answers) {
+    let rejection = api.dismissal();
+    let sayable = match (api.knows_cluster(), served_by) {
         (_, ServedBy::Task) => true,
         // A deposed leader must not admit nodes.
-        (true, answers) => answers != ServedBy::LeaderOnly,
+        (true, served_by) => served_by != ServedBy::LeaderOnly,
         // JSON only: load balancers treat the text format as the complete task list and ignore
         // warning headers.
         (false, ServedBy::Tasks) => accept::negotiate(&call.headers, &[JSON, TEXT]) == Some(JSON),
         (false, _) => false,
     };
     // Running a command in a task does not change the cluster state, so it counts as a read.
-    let reads = dispatch::is_read(&call.method) || answers == ServedBy::Task;
+    let reads = dispatch::is_read(&call.method) || served_by == ServedBy::Task;
     if !reads || !sayable {
-        return Err(match dismissal {
-            Some(dismissal) if reads => ApiError::NoMaster(dismissal.message()),
-            Some(dismissal) => {
-                ApiError::NoMaster(format!("no changes were made: {}", dismissal.message()))
+        return Err(match rejection {
+            Some(rejection) if reads => ApiError::NoMaster(rejection.message()),
+            Some(rejection) => {
+                ApiError::NoMaster(format!("no changes were made: {}", rejection.message()))
             }
             None => ApiError::NoMaster(api.no_leader_reason().await),
         });
     }
-    let own = match &api.local_state {
-        Some(own) => own().await,
+    let local_state = match &api.local_state {
+        Some(local_state) => local_state().await,
         None => State::default(),
     };
-    let known = match api.knows_cluster() {
-        true => stale_state::merge_local_tasks(api.store.read(State::clone), own),
-        false => own,
+    let stale = match api.knows_cluster() {
+        true => stale_state::merge_local_tasks(api.store.read(State::clone), local_state),
+        false => local_state,
     };
-    let mut answer =
-        match dispatch::serve_locally(target, &call.with_state(known), kept.content()).await {
+    let mut response =
+        match dispatch::serve_locally(target, &call.with_state(stale), replayable.content()).await {
             // This node only knows its own tasks, so the app may still exist elsewhere.
             Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
                 if !api.knows_cluster() =>
             {
                 return Err(ApiError::NoMaster(api.no_leader_reason().await));
             }
-            answer => answer?,
+            response => response?,
         };
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
-    let why = match (dismissal, api.knows_cluster()) {
-        (Some(dismissal), _) => dismissal.message(),
+    let why = match (rejection, api.knows_cluster()) {
+        (Some(rejection), _) => rejection.message(),
         (None, false) => "no master is reachable: showing only this node's tasks".into(),
         (None, true) => "no leader: recent changes may be missing".into(),
     };
     if let Ok(warning) = HeaderValue::from_str(&format!("110 - \"{why}\"")) {
         headers.insert(WARNING, warning);
     }
-    Ok(answer)
+    Ok(response)
 }

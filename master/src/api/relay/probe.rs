@@ -16,7 +16,7 @@ pub async fn is_responsive(pipe: BoxPipe) -> bool {
     *request.headers_mut() =
         head::request(&HeaderMap::new(), (Peer::Unix, None), ForwardTarget::Leader, "probe", false);
     tokio::select! {
-        answer = sender.send_request(request) => answer.is_ok_and(|a| a.status().is_success()),
+        response = sender.send_request(request) => response.is_ok_and(|a| a.status().is_success()),
         _ = connection => false,
     }
 }

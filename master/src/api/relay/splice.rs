@@ -16,12 +16,12 @@ pub(super) async fn splice(
     let down = copy_one_way(&mut from_leader, &mut to_client);
     tokio::pin!(up, down);
     tokio::select! {
-        ended = &mut up => {
-            ended?;
+        result = &mut up => {
+            result?;
             down.await
         }
-        ended = &mut down => {
-            ended?;
+        result = &mut down => {
+            result?;
             tokio::time::timeout(LINGER_TIMEOUT, up).await.unwrap_or(Ok(()))
         }
     }
@@ -52,10 +52,10 @@ mod tests {
         let (mut client, a) = duplex(16);
         let (mut leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));
-        let said = vec![7u8; 100_000];
+        let payload = vec![7u8; 100_000];
         let (sent, got) = tokio::join!(
             async {
-                client.write_all(&said).await.unwrap();
+                client.write_all(&payload).await.unwrap();
                 client.shutdown().await.unwrap();
             },
             async {
@@ -67,10 +67,10 @@ mod tests {
             }
         );
         let () = sent;
-        assert_eq!(got, said);
-        let mut answer = Vec::new();
-        client.read_to_end(&mut answer).await.unwrap();
-        assert_eq!(answer, b"done");
+        assert_eq!(got, payload);
+        let mut response = Vec::new();
+        client.read_to_end(&mut response).await.unwrap();
+        assert_eq!(response, b"done");
         spliced.await.unwrap().unwrap();
     }
 

@@ -4,15 +4,15 @@
 use bramble_core::model::State;
 
 /// Merges the task statuses from this node's agent into the cluster state.
-pub(super) fn merge_local_tasks(mut state: State, own: State) -> State {
-    for (id, told) in own.instances {
-        let Some(told) = told.task else { continue };
-        let known = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut());
-        let Some(known) = known.filter(|known| known.id == told.id) else { continue };
-        (known.state, known.healthy, known.containers) =
-            (told.state, told.healthy, told.containers);
+pub(super) fn merge_local_tasks(mut state: State, local: State) -> State {
+    for (id, reported) in local.instances {
+        let Some(reported) = reported.task else { continue };
+        let replicated = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut());
+        let Some(replicated) = replicated.filter(|replicated| replicated.id == reported.id) else { continue };
+        (replicated.state, replicated.healthy, replicated.containers) =
+            (reported.state, reported.healthy, reported.containers);
         // Only the replicated state records whether the task has started.
-        known.started_at = known.started_at.and(told.started_at);
+        replicated.started_at = replicated.started_at.and(reported.started_at);
     }
     state
 }
@@ -30,20 +30,20 @@ mod tests {
             add_app(&mut state, app, 1);
             running(&mut state, app, "1");
         }
-        let mut own = State::default();
-        add_app(&mut own, "/mine", 1);
-        running(&mut own, "/mine", "1");
-        for task in own.instances.values_mut().filter_map(|instance| instance.task.as_mut()) {
+        let mut local = State::default();
+        add_app(&mut local, "/mine", 1);
+        running(&mut local, "/mine", "1");
+        for task in local.instances.values_mut().filter_map(|instance| instance.task.as_mut()) {
             (task.state, task.healthy) = (TaskState::Killed, None);
         }
-        let known = merge_local_tasks(state, own);
-        let states = known.instances.values().map(|instance| {
+        let merged = merge_local_tasks(state, local);
+        let states = merged.instances.values().map(|instance| {
             let task = instance.task.as_ref().expect("both have one");
             (instance.app_id.to_string(), task.state)
         });
         let mut states: Vec<_> = states.collect();
         states.sort();
-        let (mine, elsewhere) = (TaskState::Killed, TaskState::Running);
-        assert_eq!(states, [("/elsewhere".into(), elsewhere), ("/mine".into(), mine)]);
+        let (mine, remote) = (TaskState::Killed, TaskState::Running);
+        assert_eq!(states, [("/elsewhere".into(), remote), ("/mine".into(), mine)]);
     }
 }

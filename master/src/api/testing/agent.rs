@@ -47,12 +47,12 @@ impl Agents {
             loads: Some(tokio::sync::Mutex::new(loads)),
             ..Agents::default()
         };
-        let (dialled, seen, unfollowed) =
+        let (dialled, requests, unfollowed) =
             (dialled.unwrap(), agents.requests.clone(), agents.unfollowed.clone());
         tokio::spawn(async move {
             while let Ok((send, receive)) = dialled.connection.accept_bi().await {
-                let (loaded, seen) = (loaded.clone(), seen.clone());
-                tokio::spawn(handle_stream(send, receive, loaded, seen, unfollowed.clone()));
+                let (loaded, requests) = (loaded.clone(), requests.clone());
+                tokio::spawn(handle_stream(send, receive, loaded, requests, unfollowed.clone()));
             }
         });
         agents
@@ -110,11 +110,11 @@ async fn handle_stream(
     mut send: quinn::SendStream,
     mut receive: quinn::RecvStream,
     loaded: mpsc::UnboundedSender<Upload>,
-    seen: Arc<Mutex<Vec<StreamRequest>>>,
+    requests: Arc<Mutex<Vec<StreamRequest>>>,
     unfollowed: Arc<tokio::sync::Notify>,
 ) {
     let request: StreamRequest = read_frame(&mut receive).await.unwrap().unwrap();
-    seen.lock().unwrap().push(request.clone());
+    requests.lock().unwrap().push(request.clone());
     match request {
         StreamRequest::Logs { tail_lines: Some(0), .. } => {
             write_frame(&mut send, &StreamReply::NotFound("no log".into())).await.unwrap();
@@ -147,8 +147,8 @@ async fn handle_stream(
         }
         StreamRequest::Os(OsRequest::Try { .. }) => {
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
-            let refused = OsReply::Refused("the spare slot is empty".into());
-            write_frame(&mut send, &refused).await.unwrap();
+            let refusal = OsReply::Refused("the spare slot is empty".into());
+            write_frame(&mut send, &refusal).await.unwrap();
         }
         StreamRequest::Os(request) => {
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();

@@ -26,9 +26,9 @@ pub(crate) struct FakeMasters {
 }
 
 impl FakeMasters {
-    pub(crate) fn new(lead: LeaderRoute) -> FakeMasters {
+    pub(crate) fn new(route: LeaderRoute) -> FakeMasters {
         FakeMasters {
-            lead: watch::Sender::new(lead),
+            lead: watch::Sender::new(route),
             nodes: Mutex::default(),
             closed: Mutex::default(),
             reads: AtomicUsize::new(0),
@@ -37,13 +37,13 @@ impl FakeMasters {
     }
 
     /// Sets the leader as this node sees it.
-    pub(crate) fn set(&self, lead: LeaderRoute) {
-        self.lead.send_replace(lead);
+    pub(crate) fn set(&self, route: LeaderRoute) {
+        self.lead.send_replace(route);
     }
 
-    /// Makes the node `name` reachable through the channel `way`.
-    pub(crate) fn join(&self, name: &str, way: &Sender<Relayed>) {
-        self.nodes.lock().unwrap().insert(NodeId::new(name), way.clone());
+    /// Makes the node `name` reachable through the channel `sender`.
+    pub(crate) fn join(&self, name: &str, sender: &Sender<Relayed>) {
+        self.nodes.lock().unwrap().insert(NodeId::new(name), sender.clone());
     }
 }
 
@@ -55,13 +55,13 @@ impl Masters for FakeMasters {
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {
         Box::pin(async move {
             self.opened.fetch_add(1, Ordering::SeqCst);
-            let way = self.nodes.lock().unwrap().get(node).cloned();
-            let gone = || OpenError { node: node.clone(), source: "no such node".into() };
-            let way = way.ok_or_else(gone)?;
-            let (near, far) = duplex(PIPE_BYTES);
-            let relayed = Relayed { from: NodeId::new("wire"), pipe: Box::new(far) };
-            way.send(relayed).await.map_err(|_| gone())?;
-            Ok(Box::new(near) as _)
+            let sender = self.nodes.lock().unwrap().get(node).cloned();
+            let no_such_node = || OpenError { node: node.clone(), source: "no such node".into() };
+            let sender = sender.ok_or_else(no_such_node)?;
+            let (local, remote) = duplex(PIPE_BYTES);
+            let relayed = Relayed { from: NodeId::new("wire"), pipe: Box::new(remote) };
+            sender.send(relayed).await.map_err(|_| no_such_node())?;
+            Ok(Box::new(local) as _)
         })
     }
 

@@ -48,15 +48,15 @@ impl MembershipFixture {
         store: &Arc<Store>,
         memory: Arc<MemoryLog>,
         vault: &Arc<Vault>,
-        leads: bool,
+        is_leader: bool,
     ) -> MembershipFixture {
-        let own = key.node_id();
+        let local_id = key.node_id();
         let endpoint = Endpoint::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
         let directory = Arc::new(Directory::default());
         let links = Arc::new(Links::new(Arc::new(endpoint), directory.clone()));
-        let peers = Arc::new(Peers::new(own.clone(), links, Arc::default()));
+        let peers = Arc::new(Peers::new(local_id.clone(), links, Arc::default()));
         let (sender, leadership) = watch::channel(Default::default());
-        let membership = Arc::new(SingleMember(own.clone()));
+        let membership = Arc::new(SingleMember(local_id.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
             propose: memory.clone(),
@@ -65,7 +65,7 @@ impl MembershipFixture {
             peers: Some(peers.clone()),
         });
         let administration = Arc::new(Administration {
-            own: own.clone(),
+            own: local_id.clone(),
             store: store.clone(),
             propose: memory,
             authority,
@@ -73,10 +73,10 @@ impl MembershipFixture {
             peers: peers.clone(),
             leadership: leadership.clone(),
         });
-        sender.send_modify(|seen| {
-            (seen.leader, seen.is_leader) = (leads.then(|| own.clone()), leads);
+        sender.send_modify(|status| {
+            (status.leader, status.is_leader) = (is_leader.then(|| local_id.clone()), is_leader);
         });
-        let roster = Arc::new(Roster { own, membership, contacts: peers, directory, leadership });
+        let roster = Arc::new(Roster { own: local_id, membership, contacts: peers, directory, leadership });
         MembershipFixture { administration, roster }
     }
 }

@@ -110,12 +110,12 @@ impl LogLevels for RecordedLevels {
         &self,
         logger: &str,
         level: LogLevel,
-        lasting: Option<Duration>,
+        duration: Option<Duration>,
     ) -> Result<(), LogLevelsError> {
         if logger == "full" {
             return Err(LogLevelsError::Full);
         }
-        self.0.lock().unwrap().push((logger.to_string(), level, lasting));
+        self.0.lock().unwrap().push((logger.to_string(), level, duration));
         Ok(())
     }
 }
@@ -203,9 +203,9 @@ impl Node {
         let levels = Arc::new(RecordedLevels(Mutex::default()));
         let abdicated = Arc::new(AtomicU64::new(0));
         let count = abdicated.clone();
-        let lead =
+        let route =
             if setup.follows { LeaderRoute::NoLeader } else { LeaderRoute::Local { term: 1 } };
-        let wire = Arc::new(FakeMasters::new(lead));
+        let wire = Arc::new(FakeMasters::new(route));
         let (relay, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
         let key = NodeKey::generate().unwrap();
         let vault = Arc::new(Vault::new(&key, store.clone(), memory.clone()));

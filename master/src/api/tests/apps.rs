@@ -22,14 +22,14 @@ async fn raw(node: &Node, body: &str) -> String {
         body.len()
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 /// Returns the app version in a response.
-fn version_in(answer: &str) -> &str {
-    let (_, rest) = answer.rsplit_once(r#""version":""#).unwrap();
+fn version_in(response: &str) -> &str {
+    let (_, rest) = response.rsplit_once(r#""version":""#).unwrap();
     &rest[..24]
 }
 
@@ -37,8 +37,8 @@ fn version_in(answer: &str) -> &str {
 async fn the_golden_requests_get_the_golden_replies() {
     let node = Node::start().await;
     for (request, reply, path) in [(HELLO, HELLO_REPLY, "hello"), (NGINX, NGINX_REPLY, "nginx")] {
-        let answer = raw(&node, request).await;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let response = raw(&node, request).await;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert_eq!(body, reply.replace("VERSION", version_in(body)));
         let lines: Vec<&str> = head.split("\r\n").collect();
         assert_eq!(lines[0], "HTTP/1.1 201 Created");
@@ -49,8 +49,8 @@ async fn the_golden_requests_get_the_golden_replies() {
         ] {
             assert!(lines.contains(&line.as_str()), "{line} is missing in {head}");
         }
-        let named = lines.iter().find_map(|l| l.strip_prefix("Marathon-Deployment-Id: "));
-        assert_eq!(named.map(str::len), Some(36), "{head}");
+        let deployment_id = lines.iter().find_map(|l| l.strip_prefix("Marathon-Deployment-Id: "));
+        assert_eq!(deployment_id.map(str::len), Some(36), "{head}");
     }
     // The stored app has the same version, in canonical form and with its service port.
     let app = node.get("/v2/apps/hello").await.json();
@@ -63,28 +63,28 @@ async fn the_golden_requests_get_the_golden_replies() {
 async fn a_modern_field_selects_the_modern_response_format() {
     let node = Node::start().await;
     let body = r#"{"id":"a","cmd":"sleep 1","ports":[0],"labels":{"x":"y"}}"#;
-    let answer = node.request("POST", "/v2/apps", body).await;
-    let app = answer.json();
-    assert_eq!(answer.status, 201, "{app}");
+    let response = node.request("POST", "/v2/apps", body).await;
+    let app = response.json();
+    assert_eq!(response.status, 201, "{app}");
     assert_eq!(app["labels"], json!({ "x": "y" }));
     assert_eq!(app["tasksRunning"], 0);
     assert_eq!(app["tasks"], json!([]));
-    assert_eq!(app["deployments"][0]["id"], answer.header("marathon-deployment-id"));
+    assert_eq!(app["deployments"][0]["id"], response.header("marathon-deployment-id"));
     assert_eq!(app.get("versionInfo"), None);
-    assert_eq!(answer.header("location"), "http://localhost:8080/v2/apps/a");
+    assert_eq!(response.header("location"), "http://localhost:8080/v2/apps/a");
 }
 
 #[tokio::test]
 async fn app_lifecycle() {
     let node = Node::start().await;
-    let made = node.request("PUT", "/v2/apps//g/a", r#"{"cmd":"sleep 9","cpus":0.5}"#).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.json()["deploymentId"], made.header("marathon-deployment-id"));
-    let first = made.json()["version"].as_str().unwrap().to_string();
+    let created = node.request("PUT", "/v2/apps//g/a", r#"{"cmd":"sleep 9","cpus":0.5}"#).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.json()["deploymentId"], created.header("marathon-deployment-id"));
+    let first = created.json()["version"].as_str().unwrap().to_string();
 
     let locked = node.request("PUT", "/v2/apps/g/a", r#"{"instances":3}"#).await;
     assert_eq!(locked.status, 409);
-    let holder = json!([{ "id": made.json()["deploymentId"] }]);
+    let holder = json!([{ "id": created.json()["deploymentId"] }]);
     assert_eq!(locked.json()["deployments"], holder);
     assert!(locked.json()["message"].as_str().unwrap().contains("/v2/deployments/<DEPLOYMENT_ID>"));
 
@@ -112,14 +112,14 @@ async fn app_lifecycle() {
 
     let restarted = node.request("POST", "/v2/apps/g/a/restart?force=true", "").await;
     assert_eq!(restarted.status, 200, "{}", restarted.text);
-    let whole = node
+    let replaced = node
         .request("PUT", "/v2/apps/g/a?force=true&partialUpdate=false", r#"{"cmd":"sleep 5"}"#)
         .await;
-    assert_eq!(whole.status, 200, "{}", whole.text);
+    assert_eq!(replaced.status, 200, "{}", replaced.text);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["cpus"].as_f64(), Some(1.0));
 
-    let gone = node.request("DELETE", "/v2/apps/g/a", "").await;
-    assert_eq!(gone.status, 200, "force is the default: {}", gone.text);
+    let deleted = node.request("DELETE", "/v2/apps/g/a", "").await;
+    assert_eq!(deleted.status, 200, "force is the default: {}", deleted.text);
     assert_eq!(node.get("/v2/apps/g/a").await.status, 404);
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
 }
@@ -128,8 +128,8 @@ async fn app_lifecycle() {
 async fn many_apps_change_in_one_deployment_or_not_at_all() {
     let node = Node::start().await;
     let body = r#"[{"id":"/a","cmd":"sleep 1"},{"id":"g/b","cmd":"sleep 2"}]"#;
-    let made = node.request("PUT", "/v2/apps", body).await;
-    assert_eq!(made.status, 200, "{}", made.text);
+    let created = node.request("PUT", "/v2/apps", body).await;
+    assert_eq!(created.status, 200, "{}", created.text);
     let changes = node.memory.commands.lock().unwrap().len();
     assert_eq!(changes, 1);
     let ids: Vec<_> = node.get("/v2/apps").await.json()["apps"]
@@ -141,9 +141,9 @@ async fn many_apps_change_in_one_deployment_or_not_at_all() {
     assert_eq!(ids, ["/a", "/g/b"]);
 
     let body = r#"[{"id":"/a","instances":5},{"id":"/nope","instances":1}]"#;
-    let refused = node.request("PATCH", "/v2/apps?force=true", body).await;
+    let rejected = node.request("PATCH", "/v2/apps?force=true", body).await;
     assert_eq!(
-        (refused.status, refused.text.as_str()),
+        (rejected.status, rejected.text.as_str()),
         (404, r#"{"message":"App '/nope' does not exist"}"#)
     );
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["instances"], 1);
@@ -192,9 +192,9 @@ async fn lists_are_filtered_and_embed() {
             list[key].as_array().unwrap().iter().map(|a| a["id"].as_str().unwrap()).collect();
         assert_eq!(ids.join(" "), want, "{path}");
     }
-    let plain = node.get("/v2/apps?label=tier").await.json()["apps"][0].clone();
-    assert_eq!((&plain["tasksRunning"], plain.get("tasks")), (&json!(1), None));
-    assert_eq!((&plain["deployments"], &plain["labels"]["tier"]), (&json!([]), &json!("front")));
+    let listed = node.get("/v2/apps?label=tier").await.json()["apps"][0].clone();
+    assert_eq!((&listed["tasksRunning"], listed.get("tasks")), (&json!(1), None));
+    assert_eq!((&listed["deployments"], &listed["labels"]["tier"]), (&json!([]), &json!("front")));
     let query =
         "/v2/apps/?label=tier&embed=apps.failures&embed=apps.taskStats&embed=apps.readiness";
     let full = node.get(query).await.json()["apps"][0].clone();
@@ -203,9 +203,9 @@ async fn lists_are_filtered_and_embed() {
     assert_eq!(full["lastTaskFailure"]["message"], "exit 1");
     assert_eq!(full["readinessCheckResults"], json!([]));
     assert_eq!(full["taskStats"]["totalSummary"]["stats"]["counts"]["running"], 1);
-    let one = node.get("/v2/apps/web").await.json()["app"].clone();
-    assert_eq!((one["tasks"].as_array().unwrap().len(), &one["tasksRunning"]), (1, &json!(1)));
-    assert_eq!(one["lastTaskFailure"]["state"], "TASK_FAILED");
+    let single = node.get("/v2/apps/web").await.json()["app"].clone();
+    assert_eq!((single["tasks"].as_array().unwrap().len(), &single["tasksRunning"]), (1, &json!(1)));
+    assert_eq!(single["lastTaskFailure"]["state"], "TASK_FAILED");
 }
 
 #[tokio::test]
@@ -307,10 +307,10 @@ async fn rejected_requests_change_nothing() {
         ),
     ];
     for (method, path, body, status, start) in rows {
-        let answer = node.request(method, path, body).await;
-        let shown = &body[..body.len().min(60)];
-        assert_eq!(answer.status, status, "{method} {path} {shown}: {}", answer.text);
-        assert!(answer.text.starts_with(start), "{method} {path} {shown}: {}", answer.text);
+        let response = node.request(method, path, body).await;
+        let excerpt = &body[..body.len().min(60)];
+        assert_eq!(response.status, status, "{method} {path} {excerpt}: {}", response.text);
+        assert!(response.text.starts_with(start), "{method} {path} {excerpt}: {}", response.text);
     }
     assert_eq!(node.get("/v2/apps/nope/*").await.status, 404);
     let selector = node.get("/v2/apps?label=a%3Db").await;
@@ -323,9 +323,9 @@ async fn an_unavailable_log_returns_503_with_the_reason() {
     let node = Node::start().await;
     let reason = "no space left on device";
     *node.memory.fail_next.lock().unwrap() = Some(ProposeError::Unavailable(reason.into()));
-    let answer = node.request("POST", "/v2/apps", HELLO).await;
-    assert_eq!(answer.status, 503);
-    assert!(answer.json()["message"].as_str().unwrap().contains(reason), "{}", answer.text);
+    let response = node.request("POST", "/v2/apps", HELLO).await;
+    assert_eq!(response.status, 503);
+    assert!(response.json()["message"].as_str().unwrap().contains(reason), "{}", response.text);
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
 }
 
@@ -345,8 +345,8 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     assert_ne!(undone.json()["deploymentId"], id);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["instances"], 1);
 
-    let made = node.request("POST", "/v2/apps", r#"{"id":"/b","cmd":"sleep 1"}"#).await;
-    let id = made.header("marathon-deployment-id").to_string();
+    let created = node.request("POST", "/v2/apps", r#"{"id":"/b","cmd":"sleep 1"}"#).await;
+    let id = created.header("marathon-deployment-id").to_string();
     let stopped = node.request("DELETE", &format!("/v2/deployments/{id}?force=true"), "").await;
     assert_eq!((stopped.status, stopped.text.as_str()), (202, ""));
     assert_eq!(node.get("/v2/apps/b").await.status, 200, "what was started stays");
@@ -354,8 +354,8 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     let text = format!(r#"{{"message":"DeploymentPlan {id} does not exist"}}"#);
     assert_eq!((again.status, again.text), (404, text));
 
-    let made = node.request("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
-    let id = made.header("marathon-deployment-id").to_string();
+    let created = node.request("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
+    let id = created.header("marathon-deployment-id").to_string();
     assert_eq!(node.request("DELETE", &format!("/v2/deployments/{id}"), "").await.status, 200);
     assert_eq!(node.get("/v2/apps/c").await.status, 404, "undoing a creation removes");
     let last = node.memory.commands.lock().unwrap().last().cloned();

@@ -43,29 +43,29 @@ async fn a_drain_is_started_and_cancelled() {
     let before = node.get(PATH).await.json();
     assert_eq!((&before["state"], &before["since"]), (&json!("open"), &Value::Null));
     for _ in 0..2 {
-        let answer = node.request("POST", PATH, "").await;
-        assert_eq!(answer.status, 200, "{}", answer.text);
-        let view = answer.json();
+        let response = node.request("POST", PATH, "").await;
+        assert_eq!(response.status, 200, "{}", response.text);
+        let view = response.json();
         assert_eq!((&view["agentId"], &view["host"]), (&json!(AGENT), &json!("node1")));
         assert_eq!(view["state"], "draining");
         assert!(view["since"].as_str().is_some_and(|since| since.ends_with('Z')), "{view}");
-        let alone = (false, "cannot migrate: there is no other agent");
-        assert_eq!(messages(&view), [alone, alone]);
+        let no_other_agent = (false, "cannot migrate: there is no other agent");
+        assert_eq!(messages(&view), [no_other_agent, no_other_agent]);
         assert_eq!(view["tasks"][1]["app"], "/p");
     }
     assert_eq!(node.get("/v1/bramble/agents/node1").await.json()["drain"], "draining");
     assert_eq!(node.get("/v1/bramble/status").await.json()["agents"][0]["drain"], "draining");
     let why = node.get("/v1/bramble/why/a").await.json();
-    let words = "will move when another node is available: its agent is drained";
-    assert_eq!(why["progress"][0][1], words);
+    let expected = "will move when another node is available: its agent is drained";
+    assert_eq!(why["progress"][0][1], expected);
 
     node.edit(|all| {
         all.agents.insert(AgentId::new("agent-2"), other());
     });
     let view = node.get(PATH).await.json();
-    let said = messages(&view)[1];
+    let message = messages(&view)[1];
     let short = "cannot migrate: no other agent can run it: node2: cpus: needs 1, 0.05 free";
-    assert!(!said.0 && said.1.starts_with(short), "{said:?}");
+    assert!(!message.0 && message.1.starts_with(short), "{message:?}");
     node.edit(|all| {
         let big = Resources { cpus_milli: 4000, ..other().total };
         let ports = vec![PortRange { begin: 31000, end: 32000 }];
@@ -75,17 +75,17 @@ async fn a_drain_is_started_and_cancelled() {
     assert_eq!(messages(&node.get(PATH).await.json()), [goes, goes]);
     // The response names the deployment that blocks the migration.
     let change = json!({ "cmd": "sleep 200" }).to_string();
-    let answer = node.request("PUT", "/v2/apps/a", &change).await.json();
-    let deployment = answer["deploymentId"].as_str().expect("an id").to_string();
-    let held = format!("will migrate after deployment {deployment} finishes");
-    assert_eq!(messages(&node.get(PATH).await.json()), [(false, held.as_str()), goes]);
+    let response = node.request("PUT", "/v2/apps/a", &change).await.json();
+    let deployment = response["deploymentId"].as_str().expect("an id").to_string();
+    let blocked = format!("will migrate after deployment {deployment} finishes");
+    assert_eq!(messages(&node.get(PATH).await.json()), [(false, blocked.as_str()), goes]);
 
     node.edit(|all| all.instances.clear());
     assert_eq!(node.get(PATH).await.json()["state"], "drained");
     assert_eq!(node.get("/v1/bramble/agents/node1").await.json()["drain"], "drained");
     for _ in 0..2 {
-        let answer = node.request("DELETE", PATH, "").await;
-        assert_eq!((answer.status, &answer.json()["state"]), (200, &json!("open")));
+        let response = node.request("DELETE", PATH, "").await;
+        assert_eq!((response.status, &response.json()["state"]), (200, &json!("open")));
     }
     let agent = node.get("/v1/bramble/agents/node1").await.json();
     assert_eq!(agent.get("drain"), None);
@@ -100,8 +100,8 @@ async fn invalid_drain_requests_are_rejected() {
         ("GET", "/v1/bramble/agents/nobody/drain", 404),
         ("PUT", PATH, 405),
     ] {
-        let answer = node.request(method, path, "").await;
-        assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
+        let response = node.request(method, path, "").await;
+        assert_eq!(response.status, status, "{method} {path}: {}", response.text);
     }
     assert!(node.memory.commands.lock().unwrap().is_empty());
     // An ambiguous id prefix drains neither agent.
@@ -128,9 +128,9 @@ async fn a_task_with_a_persistent_volume_reports_that_it_cannot_migrate() {
         all.agents.insert(AgentId::new("agent-2"), other());
     });
     let view = node.request("POST", PATH, "").await.json();
-    let said = messages(&view)[1];
-    assert_eq!(said, (false, "cannot migrate: its app has a persistent volume on this node"));
+    let message = messages(&view)[1];
+    assert_eq!(message, (false, "cannot migrate: its app has a persistent volume on this node"));
     let why = node.get("/v1/bramble/why/p").await.json();
-    let words = "cannot move because its data is on this node, although its agent is drained";
-    assert_eq!(why["progress"][0][1], words);
+    let expected = "cannot move because its data is on this node, although its agent is drained";
+    assert_eq!(why["progress"][0][1], expected);
 }

@@ -41,10 +41,10 @@ async fn invalid_paths_methods_and_media_types_are_rejected() {
         ),
     ];
     for (method, path, headers, status, message) in rows {
-        let answer = node.tcp().await.request(method, path, headers, "").await;
-        assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
-        assert_eq!(answer.text, format!(r#"{{"message":"{message}"}}"#), "{method} {path}");
-        assert_eq!(answer.header("content-type"), "application/json");
+        let response = node.tcp().await.request(method, path, headers, "").await;
+        assert_eq!(response.status, status, "{method} {path}: {}", response.text);
+        assert_eq!(response.text, format!(r#"{{"message":"{message}"}}"#), "{method} {path}");
+        assert_eq!(response.header("content-type"), "application/json");
     }
 }
 
@@ -73,14 +73,14 @@ async fn the_allow_header_matches_the_accepted_methods() {
         "/v1/bramble/tasks/a/exec",
     ];
     for path in paths {
-        let asked = node.tcp().await.request("OPTIONS", path, &[], "").await;
-        assert_eq!((asked.status, asked.text.as_str()), (200, ""), "{path}");
-        let allowed: Vec<&str> = asked.header("allow").split(", ").collect();
+        let options = node.tcp().await.request("OPTIONS", path, &[], "").await;
+        assert_eq!((options.status, options.text.as_str()), (200, ""), "{path}");
+        let allowed: Vec<&str> = options.header("allow").split(", ").collect();
         for method in methods {
-            let answer = node.tcp().await.request(method, path, &[], "").await;
-            assert_eq!(answer.status != 405, allowed.contains(&method), "{method} {path}");
-            if answer.status == 405 {
-                assert_eq!(answer.header("allow"), asked.header("allow"), "{method} {path}");
+            let response = node.tcp().await.request(method, path, &[], "").await;
+            assert_eq!(response.status != 405, allowed.contains(&method), "{method} {path}");
+            if response.status == 405 {
+                assert_eq!(response.header("allow"), options.header("allow"), "{method} {path}");
             }
         }
     }
@@ -93,8 +93,8 @@ async fn the_whole_api_is_served_on_the_local_socket() {
     // Origin checks do not apply to the local socket, because its file mode controls access.
     let headers = [("Content-Type", "application/json"), ("Origin", "http://evil.example")];
     let body = r#"{"id":"a","cmd":"sleep 1"}"#;
-    let made = client.request("POST", "/v2/apps", &headers, body).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = client.request("POST", "/v2/apps", &headers, body).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let list = client.request("GET", "/v2/apps", &[], "").await;
     assert_eq!(list.json()["apps"][0]["id"], "/a");
 }
@@ -111,9 +111,9 @@ async fn a_body_of_100_mb_gets_a_413_response() {
         let chunk = Bytes::from(vec![b'x'; 1 << 20]);
         let body =
             futures_util::stream::iter((0..100).map(move |_| Ok::<_, String>(chunk.clone())));
-        let answer =
+        let response =
             node.tcp().await.request("POST", "/v2/apps", headers, Body::from_stream(body)).await;
-        assert_eq!((answer.status, answer.text.as_str()), (413, message.as_str()));
+        assert_eq!((response.status, response.text.as_str()), (413, message.as_str()));
     }
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let head = format!(
@@ -121,9 +121,9 @@ async fn a_body_of_100_mb_gets_a_413_response() {
          Expect: 100-continue\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 413 "), "not asked to go on: {answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 413 "), "not asked to go on: {response}");
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
 }
 
@@ -138,9 +138,9 @@ async fn too_many_concurrent_requests_are_rejected() {
         })
         .collect();
     let all_in = node.memory.arrived.acquire_many(REQUESTS_MAX as u32).await.unwrap();
-    let refused = node.get("/ping").await;
-    assert_eq!((refused.status, refused.header("retry-after")), (503, "1"));
-    assert_eq!(refused.text, r#"{"message":"too many concurrent requests. Try again"}"#);
+    let rejected = node.get("/ping").await;
+    assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"));
+    assert_eq!(rejected.text, r#"{"message":"too many concurrent requests. Try again"}"#);
     drop(all_in);
     node.memory.gate.add_permits(REQUESTS_MAX);
     for request in waiting {

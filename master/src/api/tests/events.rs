@@ -26,10 +26,10 @@ struct Reader {
 impl Reader {
     async fn open(node: &Node, query: &str) -> Reader {
         let mut client = node.tcp().await;
-        let answer = client.open("GET", &format!("/v2/events{query}"), STREAM, "").await;
-        assert_eq!(answer.status(), 200);
-        assert_eq!(answer.headers()["content-type"], "text/event-stream");
-        Reader { body: answer.into_body(), _client: client, text: String::new() }
+        let response = client.open("GET", &format!("/v2/events{query}"), STREAM, "").await;
+        assert_eq!(response.status(), 200);
+        assert_eq!(response.headers()["content-type"], "text/event-stream");
+        Reader { body: response.into_body(), _client: client, text: String::new() }
     }
 
     /// Returns the type and data of the next frame, and checks its format.
@@ -77,13 +77,13 @@ async fn the_stream_requires_the_event_stream_accept_header() {
         ("POST", STREAM),
     ];
     for (method, headers) in rows {
-        let answer = node.tcp().await.request(method, "/v2/events", headers, "").await;
-        assert_eq!(answer.status, 405, "{method} {headers:?}");
+        let response = node.tcp().await.request(method, "/v2/events", headers, "").await;
+        assert_eq!(response.status, 405, "{method} {headers:?}");
     }
     for accept in ["text/event-stream", "application/json, text/event-stream;q=0.9"] {
         let mut client = node.tcp().await;
-        let answer = client.open("GET", "/v2/events?x=y", &[("Accept", accept)], "").await;
-        assert_eq!(answer.status(), 200, "{accept}");
+        let response = client.open("GET", "/v2/events?x=y", &[("Accept", accept)], "").await;
+        assert_eq!(response.status(), 200, "{accept}");
     }
 }
 
@@ -157,12 +157,12 @@ async fn an_idle_stream_sends_keepalives() {
     tokio::time::pause();
     // The first keepalive timer started before the test paused the clock.
     reader.more().await;
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     for _ in 0..2 {
         reader.more().await;
     }
     assert_eq!(reader.text, "\r\n\r\n\r\n");
-    let waited = begun.elapsed();
+    let waited = started_at.elapsed();
     assert!(waited >= Duration::from_secs(20) && waited < Duration::from_secs(21), "{waited:?}");
 }
 
@@ -199,8 +199,8 @@ async fn the_number_of_streams_is_limited() {
     let mut streams: Vec<_> = (0..STREAMS_MAX)
         .map(|_| node.hub.attach("a".into(), EventFilter::default(), cut()).unwrap())
         .collect();
-    let answer = node.tcp().await.request("GET", "/v2/events", STREAM, "").await;
-    assert_eq!((answer.status, answer.header("retry-after")), (503, "1"));
+    let response = node.tcp().await.request("GET", "/v2/events", STREAM, "").await;
+    assert_eq!((response.status, response.header("retry-after")), (503, "1"));
     streams.pop();
     let mut reader = Reader::open(&node, "").await;
     assert_eq!(reader.frame().await.0, "event_stream_attached");
@@ -222,33 +222,33 @@ async fn callbacks_are_subscribed_and_listed() {
     let path = "/v2/eventSubscriptions";
     let listed = async || node.get(path).await.text;
     assert_eq!(listed().await, r#"{"callbackUrls":[]}"#);
-    let one = format!("{path}?callbackUrl=http://127.0.0.1:9/hook%3Fa");
-    let answer = node.request("POST", &one, "").await;
-    assert_eq!(answer.status, 200);
-    let event = answer.json();
+    let subscription = format!("{path}?callbackUrl=http://127.0.0.1:9/hook%3Fa");
+    let response = node.request("POST", &subscription, "").await;
+    assert_eq!(response.status, 200);
+    let event = response.json();
     assert_eq!(event["eventType"], "subscribe_event");
     assert_eq!(event["callbackUrl"], "http://127.0.0.1:9/hook?a");
     assert_eq!(event["clientIp"], "127.0.0.1");
     assert_eq!(reader.frame().await.1["callbackUrl"], event["callbackUrl"]);
-    assert_eq!(node.request("POST", &one, "").await.status, 200);
+    assert_eq!(node.request("POST", &subscription, "").await.status, 200);
     assert_eq!(listed().await, r#"{"callbackUrls":["http://127.0.0.1:9/hook?a"]}"#);
     for _ in 0..2 {
-        let answer = node.request("DELETE", &one, "").await;
+        let response = node.request("DELETE", &subscription, "").await;
         assert_eq!(
-            (answer.status, answer.json()["eventType"].clone()),
+            (response.status, response.json()["eventType"].clone()),
             (200, "unsubscribe_event".into())
         );
         assert_eq!(listed().await, r#"{"callbackUrls":[]}"#);
     }
     for bad in ["", "?callbackUrl=", "?callbackUrl=https://x/", "?callbackUrl=nonsense"] {
-        let answer = node.request("POST", &format!("{path}{bad}"), "").await;
-        assert_eq!(answer.status, 422, "{bad}");
-        assert!(answer.json()["message"].as_str().unwrap().contains("callbackUrl"), "{bad}");
+        let response = node.request("POST", &format!("{path}{bad}"), "").await;
+        assert_eq!(response.status, 422, "{bad}");
+        assert!(response.json()["message"].as_str().unwrap().contains("callbackUrl"), "{bad}");
     }
     for number in 0..bramble_core::state_machine::CALLBACKS_MAX {
-        let answer =
+        let response =
             node.request("POST", &format!("{path}?callbackUrl=http://x/{number}"), "").await;
-        assert_eq!(answer.status, 200);
+        assert_eq!(response.status, 200);
     }
-    assert_eq!(node.request("POST", &one, "").await.status, 403);
+    assert_eq!(node.request("POST", &subscription, "").await.status, 403);
 }

@@ -60,15 +60,15 @@ async fn why_reports_missing_resources() {
 async fn a_dry_run_proposes_nothing() {
     let node = node().await;
     let fits = json!({ "id": "new", "cmd": "true", "cpus": 0.25, "mem": 1, "instances": 2, "portDefinitions": [] });
-    let answer = node.request("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    let response = node.request("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
+    assert_eq!(response.status, 200, "{}", response.text);
     let placed = json!([{ "agentId": AGENT, "host": "node1", "instances": 2 }]);
-    assert_eq!((&answer.json()["placements"], &answer.json()["unplaced"]), (&placed, &0.into()));
+    assert_eq!((&response.json()["placements"], &response.json()["unplaced"]), (&placed, &0.into()));
     let more = node.request("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
     assert_eq!((&more["wanted"], &more["unplaced"]), (&2.into(), &2.into()));
     assert_eq!(more["agents"][0]["reasons"], json!([reason()]));
-    let taken = json!({ "id": "big", "cmd": "true" }).to_string();
-    assert_eq!(node.request("POST", "/v2/apps?dryRun=true", &taken).await.status, 409);
+    let duplicate = json!({ "id": "big", "cmd": "true" }).to_string();
+    assert_eq!(node.request("POST", "/v2/apps?dryRun=true", &duplicate).await.status, 409);
     assert_eq!(node.request("POST", "/v2/apps?dryRun=true", "{}").await.status, 422);
     assert!(node.memory.commands.lock().unwrap().is_empty());
     assert_eq!(node.get("/v2/apps/new").await.status, 404);

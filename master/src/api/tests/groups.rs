@@ -29,8 +29,8 @@ fn clear_deployments(node: &Node) {
 
 async fn node_with(body: Value) -> Node {
     let node = Node::start().await;
-    let made = put(&node, "/v2/groups", body).await;
-    assert_eq!(made.status, 200, "{}", made.text);
+    let created = put(&node, "/v2/groups", body).await;
+    assert_eq!(created.status, 200, "{}", created.text);
     clear_deployments(&node);
     node
 }
@@ -45,17 +45,17 @@ async fn group_lifecycle() {
     );
     let body = json!({ "id": "/g", "dependencies": ["../x"], "apps": [app("a"), app("./h/b")],
         "groups": [{ "id": "/g/i", "apps": [app("/g/i/c")] }] });
-    let made = post(&node, "/v2/groups", body.clone()).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.header("location"), "http://localhost:8080/v2/groups/g");
-    assert_eq!(made.json()["deploymentId"], made.header("marathon-deployment-id"));
-    let first = made.json()["version"].as_str().unwrap().to_string();
+    let created = post(&node, "/v2/groups", body.clone()).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.header("location"), "http://localhost:8080/v2/groups/g");
+    assert_eq!(created.json()["deploymentId"], created.header("marathon-deployment-id"));
+    let first = created.json()["version"].as_str().unwrap().to_string();
     let group = node.get("/v2/groups/g").await.json();
     assert_eq!(group["version"], first.as_str());
     assert_eq!((&group["id"], &group["dependencies"]), (&json!("/g"), &json!(["/x"])));
     assert_eq!(group["pods"], json!([]));
     assert_eq!(group["apps"][0]["id"], "/g/a");
-    assert_eq!(group["apps"][0]["deployments"][0]["id"], made.json()["deploymentId"]);
+    assert_eq!(group["apps"][0]["deployments"][0]["id"], created.json()["deploymentId"]);
     assert_eq!(group["groups"][0]["apps"][0]["id"], "/g/h/b");
     assert_eq!(group["groups"][1]["id"], "/g/i");
     assert_eq!(group.get("enforceRole"), None);
@@ -76,7 +76,7 @@ async fn group_lifecycle() {
 
     let locked = put(&node, "/v2/groups/g", json!({ "scaleBy": 2 })).await;
     assert_eq!(locked.status, 409);
-    assert_eq!(locked.json()["deployments"][0]["id"], made.json()["deploymentId"]);
+    assert_eq!(locked.json()["deployments"][0]["id"], created.json()["deploymentId"]);
     let forced = put(&node, "/v2/groups/g?force=True", json!({ "scaleBy": 1.3 })).await;
     assert_eq!(forced.status, 200, "{}", forced.text);
     let scaled = node.get("/v2/apps/g/a").await.json()["app"]["instances"].clone();
@@ -87,8 +87,8 @@ async fn group_lifecycle() {
     assert_eq!(versions, json!([forced.json()["version"], first]));
     let old = node.get(&format!("/v2/groups/g/versions/{first}")).await.json();
     assert_eq!(old["apps"][0]["instances"], 2);
-    let gone = node.request("DELETE", "/v2/apps/g/i/c", "").await;
-    assert_eq!(gone.status, 200);
+    let app_deleted = node.request("DELETE", "/v2/apps/g/i/c", "").await;
+    assert_eq!(app_deleted.status, 200);
     assert_eq!(node.get("/v2/groups/g/i").await.status, 200, "empty groups stay");
     clear_deployments(&node);
     let back = put(&node, "/v2/groups/g", json!({ "version": first })).await;
@@ -122,8 +122,8 @@ async fn given_lists_are_replaced_and_absent_lists_are_retained() {
         (json!({ "groups": [] }), &[], json!([])),
     ];
     for (body, apps, dependencies) in rows {
-        let answer = put(&node, "/v2/groups/g", body.clone()).await;
-        assert_eq!(answer.status, 200, "{body}: {}", answer.text);
+        let response = put(&node, "/v2/groups/g", body.clone()).await;
+        assert_eq!(response.status, 200, "{body}: {}", response.text);
         assert_eq!(app_ids(&node).await, apps, "{body}");
         assert_eq!(node.get("/v2/groups/g").await.json()["dependencies"], dependencies, "{body}");
         clear_deployments(&node);
@@ -138,7 +138,7 @@ async fn validation_errors_report_their_path() {
     let node = node_with(json!({ "id": "/g", "apps": [app("a")] })).await;
     let child = "Identifier is not child of '/g'";
     let cyclic = "Dependency graph has cyclic dependencies.";
-    let alone = "not allowed in conjunction with other properties.";
+    let exclusive_error = "not allowed in conjunction with other properties.";
     let rows: Vec<(Value, &str, &str)> = vec![
         (json!({ "apps": [app("/other/x")] }), "/apps(0)/id", child),
         (json!({ "apps": [app("/g/h/deep")] }), "/apps(0)/id", child),
@@ -176,21 +176,21 @@ async fn validation_errors_report_their_path() {
             "/",
             cyclic,
         ),
-        (json!({ "scaleBy": 2, "apps": [] }), "/scaleBy", alone),
-        (json!({ "version": "2016-01-02T03:04:05.678Z", "groups": [] }), "/version", alone),
+        (json!({ "scaleBy": 2, "apps": [] }), "/scaleBy", exclusive_error),
+        (json!({ "version": "2016-01-02T03:04:05.678Z", "groups": [] }), "/version", exclusive_error),
         (json!({ "scaleBy": "x" }), "/scaleBy", "error.expected.jsnumber"),
         (json!({ "groups": [{ "id": "h", "scaleBy": 2 }] }), "/groups(0)/scaleBy", "can be scaled"),
     ];
     let before = node.memory.commands.lock().unwrap().len();
     for (body, path, message) in rows {
-        let answer = put(&node, "/v2/groups/g", body.clone()).await;
-        assert_eq!(answer.status, 422, "{body}: {}", answer.text);
-        let details = answer.json()["details"].clone();
-        let named = details.as_array().unwrap().iter().any(|d| {
+        let response = put(&node, "/v2/groups/g", body.clone()).await;
+        assert_eq!(response.status, 422, "{body}: {}", response.text);
+        let details = response.json()["details"].clone();
+        let reported = details.as_array().unwrap().iter().any(|d| {
             d["path"].as_str().is_some_and(|p| p.starts_with(path))
                 && d["errors"].to_string().contains(message)
         });
-        assert!(named, "{body}: {details}");
+        assert!(reported, "{body}: {details}");
     }
     // Only cycles reach the state machine; the other errors are caught by validation.
     assert_eq!(node.memory.commands.lock().unwrap().len(), before + 3);
@@ -224,9 +224,9 @@ async fn unknown_and_odd_requests() {
         ("DELETE", "/v2/groups/g/apps", "", 404, "Group '/g/apps' does not exist"),
     ];
     for (method, path, body, status, text) in rows {
-        let answer = node.request(method, path, body).await;
-        assert_eq!(answer.status, status, "{method} {path} {body}: {}", answer.text);
-        assert!(answer.text.contains(text), "{method} {path} {body}: {}", answer.text);
+        let response = node.request(method, path, body).await;
+        assert_eq!(response.status, status, "{method} {path} {body}: {}", response.text);
+        assert!(response.text.contains(text), "{method} {path} {body}: {}", response.text);
     }
     let switched = node.request("PATCH", "/v2/groups/g", r#"{"enforceRole":true}"#).await;
     assert_eq!((switched.status, switched.text.as_str()), (200, ""));
@@ -258,8 +258,8 @@ async fn a_dry_run_changes_nothing() {
     let body = json!({ "id": "/g", "groups": [
         { "id": "db", "apps": [app("one")] },
         { "id": "web", "dependencies": ["../db"], "apps": [app("a"), app("b")] } ] });
-    let trial = put(&node, "/v2/groups/g?dryRun=true", body.clone()).await;
-    assert_eq!(trial.status, 200, "{}", trial.text);
+    let dry_run = put(&node, "/v2/groups/g?dryRun=true", body.clone()).await;
+    assert_eq!(dry_run.status, 200, "{}", dry_run.text);
     let action = |action: &str, app: &str| json!({ "action": action, "app": app });
     let all = ["/g/db/one", "/g/web/a", "/g/web/b"];
     let web = ["/g/web/a", "/g/web/b"];
@@ -268,17 +268,17 @@ async fn a_dry_run_changes_nothing() {
         { "actions": [action("ScaleApplication", "/g/db/one")] },
         { "actions": web.map(|id| action("ScaleApplication", id)) },
     ] });
-    assert_eq!(trial.json(), steps);
+    assert_eq!(dry_run.json(), steps);
     assert!(node.memory.commands.lock().unwrap().is_empty());
-    assert_eq!(trial.header("marathon-deployment-id"), "");
+    assert_eq!(dry_run.header("marathon-deployment-id"), "");
     let done = put(&node, "/v2/groups/g", body).await;
     assert_eq!(done.status, 200, "{}", done.text);
     let deployments = node.get("/v2/deployments").await.json();
     assert_eq!(deployments.as_array().map(Vec::len), Some(1), "one request, one deployment");
     assert_eq!(deployments[0]["steps"], steps["steps"]);
     let cyclic = json!({ "groups": [{ "id": "db", "dependencies": ["../web"] }, { "id": "web" }] });
-    let refused = put(&node, "/v2/groups/g?dryRun=true", cyclic).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
+    let rejected = put(&node, "/v2/groups/g?dryRun=true", cyclic).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
 }
 
 #[tokio::test]
@@ -286,9 +286,9 @@ async fn a_rollback_also_restores_groups() {
     let node = node_with(json!({ "id": "/g", "dependencies": ["/x"], "apps": [app("a")] })).await;
     let body = json!({ "id": "/g", "dependencies": ["/y"], "apps": [],
         "groups": [{ "id": "h", "apps": [app("b")], "groups": [{ "id": "i" }] }] });
-    let made = put(&node, "/v2/groups/g", body).await;
-    assert_eq!(made.status, 200, "{}", made.text);
-    let id = made.json()["deploymentId"].as_str().unwrap().to_string();
+    let created = put(&node, "/v2/groups/g", body).await;
+    assert_eq!(created.status, 200, "{}", created.text);
+    let id = created.json()["deploymentId"].as_str().unwrap().to_string();
     let back = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     assert_eq!(back.status, 200, "{}", back.text);
     assert_eq!(app_ids(&node).await, ["/g/a"]);
@@ -342,8 +342,8 @@ async fn third_party_definitions_deploy() {
     ];
     for (method, path, body, status, ids) in rows {
         let node = Node::start().await;
-        let answer = node.request(method, path, body).await;
-        assert_eq!(answer.status, status, "{}", answer.text);
+        let response = node.request(method, path, body).await;
+        assert_eq!(response.status, status, "{}", response.text);
         assert_eq!(app_ids(&node).await, ids);
         // Repeating the request changes nothing, so the running deployment does not block it.
         let repeat = if method == "POST" { "PUT" } else { method };
@@ -358,8 +358,8 @@ async fn a_thousand_apps_are_one_command() {
     let node = Node::start().await;
     let apps: Vec<Value> = (0..1000).map(|n| app(&format!("a{n}"))).collect();
     let body = json!({ "id": "/many", "apps": apps });
-    let made = put(&node, "/v2/groups", body.clone()).await;
-    assert_eq!(made.status, 200, "{}", made.text);
+    let created = put(&node, "/v2/groups", body.clone()).await;
+    assert_eq!(created.status, 200, "{}", created.text);
     assert_eq!(app_ids(&node).await.len(), 1000);
     {
         let commands = node.memory.commands.lock().unwrap();
@@ -375,8 +375,8 @@ async fn a_thousand_apps_are_one_command() {
 #[tokio::test]
 async fn a_relative_id_in_the_body_names_a_subgroup() {
     let node = node_with(json!({"id": "/prod", "apps": [app("db"), app("front")]})).await;
-    let made = put(&node, "/v2/groups/prod", json!({"id": "web", "apps": []})).await;
-    assert_eq!(made.status, 200, "{}", made.text);
+    let created = put(&node, "/v2/groups/prod", json!({"id": "web", "apps": []})).await;
+    assert_eq!(created.status, 200, "{}", created.text);
     assert_eq!(app_ids(&node).await, ["/prod/db", "/prod/front"]);
     assert_eq!(node.get("/v2/groups/prod/web").await.status, 200);
     clear_deployments(&node);

@@ -15,7 +15,7 @@ async fn definitions_that_could_never_work_are_rejected() {
     let node = node().await;
     let many: serde_json::Map<_, _> =
         (0..22).map(|n| (format!("V{n}"), json!("x".repeat(100_000)))).collect();
-    for (field, value, named) in [
+    for (field, value, expected) in [
         ("env", json!({"BIG": "x".repeat(140_000)}), ["/env/BIG", "128 KiB"]),
         ("cmd", json!("x".repeat(140_000)), ["/cmd", "128 KiB"]),
         ("env", Value::Object(many), ["together", "2 MiB"]),
@@ -38,10 +38,10 @@ async fn definitions_that_could_never_work_are_rejected() {
     ] {
         let mut app = json!({"id": "/a", "cmd": "true"});
         app[field] = value;
-        let answer = node.request("POST", "/v2/apps", &app.to_string()).await;
+        let response = node.request("POST", "/v2/apps", &app.to_string()).await;
         assert!(
-            answer.status == 422 && named.iter().all(|word| answer.text.contains(word)),
-            "{answer:?}"
+            response.status == 422 && expected.iter().all(|fragment| response.text.contains(fragment)),
+            "{response:?}"
         );
     }
 }
@@ -77,7 +77,7 @@ async fn all_definitions_together_are_limited() {
     for number in 0..19 {
         assert_eq!(node.request("PUT", &format!("/v2/apps/a{number}"), &app).await.status, 201);
     }
-    let answer = node.request("PUT", "/v2/apps/one-more", &app).await;
-    assert!(answer.status == 422 && answer.text.contains("64 MiB"), "{answer:?}");
+    let response = node.request("PUT", "/v2/apps/one-more", &app).await;
+    assert!(response.status == 422 && response.text.contains("64 MiB"), "{response:?}");
     assert_eq!(node.request("PUT", "/v2/apps/small", r#"{"cmd": "true"}"#).await.status, 201);
 }

@@ -101,11 +101,11 @@ async fn pod_lifecycle() {
     let node = Node::start().await;
     assert_eq!(node.get("/v2/pods").await.json(), json!([]));
     assert_eq!(node.request("HEAD", "/v2/pods", "").await.status, 200);
-    let made = post(&node, &pod("g/pair")).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.header("location"), "http://localhost:8080/v2/pods/g/pair");
-    let deployment = made.header("marathon-deployment-id").to_string();
-    let stored = made.json();
+    let created = post(&node, &pod("g/pair")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.header("location"), "http://localhost:8080/v2/pods/g/pair");
+    let deployment = created.header("marathon-deployment-id").to_string();
+    let stored = created.json();
     assert_eq!(stored["id"], "/g/pair");
     assert_eq!(stored["executorResources"], json!({"cpus": 0.1, "mem": 32, "disk": 10}));
     assert_eq!(stored["scheduling"]["placement"]["acceptedResourceRoles"], json!([]));
@@ -145,19 +145,19 @@ async fn pod_lifecycle() {
     let old = node.get(&format!("/v2/pods/g/pair::versions/{first}")).await;
     assert_eq!(old.json(), stored);
 
-    let gone = node.request("DELETE", "/v2/pods/g/pair", "").await;
-    assert_eq!((gone.status, gone.text.as_str()), (202, ""));
-    assert_eq!(gone.header("location"), gone.header("marathon-deployment-id"));
+    let deleted = node.request("DELETE", "/v2/pods/g/pair", "").await;
+    assert_eq!((deleted.status, deleted.text.as_str()), (202, ""));
+    assert_eq!(deleted.header("location"), deleted.header("marathon-deployment-id"));
     assert_eq!(node.get("/v2/pods/g/pair").await.status, 404);
 }
 
 #[tokio::test]
 async fn pod_status_reflects_container_states() {
     let node = Node::start().await;
-    let made = post(&node, &pod("pair")).await.json();
+    let created = post(&node, &pod("pair")).await.json();
     let waiting = node.get("/v2/pods/pair::status").await.json();
     assert_eq!((&waiting["status"], &waiting["instances"]), (&json!("DEGRADED"), &json!([])));
-    assert_eq!(waiting["spec"], made);
+    assert_eq!(waiting["spec"], created);
 
     let ids = place(&node).await;
     assert_eq!(ids.len(), 1);
@@ -182,7 +182,7 @@ async fn pod_status_reflects_container_states() {
         json!([{"name": "mesos-bridge", "addresses": ["172.30.0.2"]}])
     );
     assert_eq!(instance["resources"]["mem"], 48);
-    let version = made["version"].as_str().unwrap();
+    let version = created["version"].as_str().unwrap();
     assert_eq!(instance["specReference"], format!("/v2/pods/pair::versions/{version}"));
     let web = &instance["containers"][0];
     assert_eq!(
@@ -195,9 +195,9 @@ async fn pod_status_reflects_container_states() {
     assert_eq!(node.get("/v2/pods/::status").await.json(), json!([stable]));
 
     report(&node, &ids[0], Some(false), [TaskState::Running; 2]).await;
-    let sick = status().await;
+    let unhealthy = status().await;
     assert_eq!(
-        (&sick["status"], &sick["instances"][0]["status"]),
+        (&unhealthy["status"], &unhealthy["instances"][0]["status"]),
         (&json!("DEGRADED"), &json!("DEGRADED"))
     );
     report(&node, &ids[0], None, [TaskState::Killed, TaskState::Failed]).await;
@@ -206,8 +206,8 @@ async fn pod_status_reflects_container_states() {
     assert_eq!(failed["instances"][0]["status"], "PENDING", "it waits for its next place");
 
     clear_deployments(&node);
-    let gone = node.request("DELETE", "/v2/pods/pair", "").await;
-    assert_eq!(gone.status, 202);
+    let deleted = node.request("DELETE", "/v2/pods/pair", "").await;
+    assert_eq!(deleted.status, 202);
     assert_eq!(status().await["status"], "TERMINAL");
 }
 
@@ -224,13 +224,13 @@ async fn individual_instances_are_killed() {
         state::pod_running(state, "/pair", "b");
     });
     let path = "/v2/pods/pair::instances";
-    let one = node.request("DELETE", &format!("{path}/pair.instance-a?wipe=true"), "").await;
-    assert_eq!(one.status, 200, "{}", one.text);
-    let shown = one.json();
-    assert_eq!(shown["instanceId"], "pair.instance-a");
-    assert_eq!(shown["state"]["condition"], "Running");
+    let response = node.request("DELETE", &format!("{path}/pair.instance-a?wipe=true"), "").await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    let killed = response.json();
+    assert_eq!(killed["instanceId"], "pair.instance-a");
+    assert_eq!(killed["state"]["condition"], "Running");
     assert_eq!(
-        (&shown["state"]["goal"], &shown["agentInfo"]["host"]),
+        (&killed["state"]["goal"], &killed["agentInfo"]["host"]),
         (&json!("Running"), &json!("node1"))
     );
     let many = node.request("DELETE", path, r#"["pair.instance-b","pair.instance-x"]"#).await;
@@ -278,8 +278,8 @@ async fn apps_and_pods_are_separate() {
     assert_eq!((&app["app"]["id"], app.get("pod")), (&json!("/app"), None));
     assert_eq!((&pod["pod"]["id"], pod.get("app")), (&json!("/pod"), None));
     assert_eq!(node.get("/v1/bramble/why/pod").await.json()["waiting"], 1);
-    let shown = node.get("/v1/bramble/status").await.json();
-    assert_eq!((&shown["apps"], &shown["pods"]), (&json!(1), &json!(1)));
+    let summary = node.get("/v1/bramble/status").await.json();
+    assert_eq!((&summary["apps"], &summary["pods"]), (&json!(1), &json!(1)));
     let text =
         node.tcp().await.request("GET", "/v2/tasks", &[("Accept", "text/plain")], "").await.text;
     assert!(text.starts_with("app\t") && text.lines().count() == 1, "{text}");
@@ -306,9 +306,9 @@ async fn apps_and_pods_are_separate() {
         ("PUT", "/v2/pods/pod", a_pod("x"), 400, "'/pod' does not match definition's id ('/x')"),
     ];
     for (method, path, body, status, message) in rows {
-        let answer = node.request(method, path, &body).await;
-        assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
-        assert_eq!(answer.json()["message"], message, "{method} {path}");
+        let response = node.request(method, path, &body).await;
+        assert_eq!(response.status, status, "{method} {path}: {}", response.text);
+        assert_eq!(response.json()["message"], message, "{method} {path}");
     }
 }
 
@@ -323,10 +323,10 @@ async fn a_dry_run_reports_placement_and_changes_nothing() {
         ("PUT", "/v2/pods/there?dryRun=True", "there", 200),
         ("PUT", "/v2/pods/new?dryRun=true", "new", 200),
     ] {
-        let answer = node.request(method, path, &pod(id).to_string()).await;
-        assert_eq!(answer.status, status, "{method} {path} {id}: {}", answer.text);
+        let response = node.request(method, path, &pod(id).to_string()).await;
+        assert_eq!(response.status, status, "{method} {path} {id}: {}", response.text);
         if status == 200 {
-            assert_eq!(answer.json()["wanted"], 1, "{}", answer.text);
+            assert_eq!(response.json()["wanted"], 1, "{}", response.text);
         }
         assert_eq!(node.get("/v2/pods").await.json(), before, "{method} {path}");
     }
@@ -341,15 +341,15 @@ async fn all_validation_errors_are_reported_together() {
     wrong["containers"][1]["name"] = json!("web");
     wrong["containers"][1]["volumeMounts"] = json!([{"name": "v", "mountPath": "x"}]);
     wrong["scheduling"] = json!({"upgrade": {"minimumHealthCapacity": 2}});
-    let answer = post(&node, &wrong).await;
-    assert_eq!(answer.status, 422);
+    let response = post(&node, &wrong).await;
+    assert_eq!(response.status, 422);
     // The id is checked first, because the other checks depend on it.
-    assert_eq!(answer.json()["details"][0]["path"], "/id");
+    assert_eq!(response.json()["details"][0]["path"], "/id");
     wrong["id"] = json!("pair");
-    let answer = post(&node, &wrong).await.json();
-    assert_eq!(answer["message"], "Object is not valid");
+    let response = post(&node, &wrong).await.json();
+    assert_eq!(response["message"], "Object is not valid");
     let paths: Vec<&str> =
-        answer["details"].as_array().unwrap().iter().filter_map(|d| d["path"].as_str()).collect();
+        response["details"].as_array().unwrap().iter().filter_map(|d| d["path"].as_str()).collect();
     let expected = [
         "/scheduling/upgrade/minimumHealthCapacity",
         "/containers",
@@ -371,9 +371,9 @@ async fn all_validation_errors_are_reported_together() {
         let mounts: Vec<Value> =
             paths.iter().map(|path| json!({"name": "v", "mountPath": path})).collect();
         wrong["containers"][1]["volumeMounts"] = json!(mounts);
-        let answer = post(&node, &wrong).await;
-        assert_eq!(answer.status, 422, "{paths:?}");
-        assert_eq!(answer.json()["details"][0]["path"], at, "{paths:?}");
+        let response = post(&node, &wrong).await;
+        assert_eq!(response.status, 422, "{paths:?}");
+        assert_eq!(response.json()["details"][0]["path"], at, "{paths:?}");
     }
     assert_eq!(node.request("POST", "/v2/pods", "{").await.status, 400);
     assert_eq!(
@@ -385,16 +385,16 @@ async fn all_validation_errors_are_reported_together() {
 #[tokio::test]
 async fn group_updates_do_not_change_pods() {
     let node = Node::start().await;
-    let ask = |method: &'static str, path: &'static str, body: Value| {
+    let send = |method: &'static str, path: &'static str, body: Value| {
         let node = &node;
         async move {
-            let answer = node.request(method, path, &body.to_string()).await;
+            let response = node.request(method, path, &body.to_string()).await;
             clear_deployments(node);
-            answer
+            response
         }
     };
     for id in ["/g/p", "/g/h/r"] {
-        assert_eq!(ask("POST", "/v2/pods", pod(id)).await.status, 201);
+        assert_eq!(send("POST", "/v2/pods", pod(id)).await.status, 201);
     }
     let ids = |list: &Value| -> Vec<String> {
         list.as_array().unwrap().iter().map(|x| x["id"].as_str().unwrap().to_string()).collect()
@@ -406,21 +406,21 @@ async fn group_updates_do_not_change_pods() {
         json!({"id": "/g", "scaleBy": 3}),
     ];
     for body in bodies {
-        let put = ask("PUT", "/v2/groups", body).await;
+        let put = send("PUT", "/v2/groups", body).await;
         assert_eq!(put.status, 200, "{}", put.text);
         assert_eq!(ids(&node.get("/v2/pods").await.json()), ["/g/h/r", "/g/p"]);
     }
     assert_eq!(node.get("/v2/pods/g/p").await.json()["scaling"]["instances"], 1);
 
-    let shown = node.get("/v2/groups/g").await.json();
-    assert_eq!(ids(&shown["pods"]), ["/g/p"]);
-    assert_eq!(shown["pods"][0], node.get("/v2/pods/g/p::status").await.json());
-    assert_eq!(ids(&shown["groups"][0]["pods"]), ["/g/h/r"]);
+    let group = node.get("/v2/groups/g").await.json();
+    assert_eq!(ids(&group["pods"]), ["/g/p"]);
+    assert_eq!(group["pods"][0], node.get("/v2/pods/g/p::status").await.json());
+    assert_eq!(ids(&group["groups"][0]["pods"]), ["/g/h/r"]);
     assert_eq!(node.get("/v2/groups/g?embed=group.apps").await.json().get("pods"), None);
 
     let onto_pod = json!({"id": "/g", "apps": [{"id": "p", "cmd": "sleep 1"}]});
-    let refused = ask("PUT", "/v2/groups", onto_pod).await;
-    assert_eq!(refused.json()["message"], "A pod with id [/g/p] already exists.");
+    let rejected = send("PUT", "/v2/groups", onto_pod).await;
+    assert_eq!(rejected.json()["message"], "A pod with id [/g/p] already exists.");
     assert_eq!(ids(&node.get("/v2/pods").await.json()), ["/g/h/r", "/g/p"]);
     assert_eq!(node.request("DELETE", "/v2/groups/g", "").await.status, 200);
     assert_eq!(node.get("/v2/pods").await.json(), json!([]));

@@ -65,8 +65,8 @@ async fn a_kill_keeps_the_volumes_and_a_wipe_does_not() {
     let killed = node.request("DELETE", "/v2/apps/db/tasks", "").await;
     assert_eq!(killed.status, 200);
     assert_eq!(goals(&node), [Goal::Stopped, Goal::Stopped]);
-    let elsewhere = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&host=other", "").await;
-    assert_eq!((elsewhere.status, goals(&node).len()), (200, 2));
+    let other_host = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&host=other", "").await;
+    assert_eq!((other_host.status, goals(&node).len()), (200, 2));
     assert_eq!(released_volume_count(&node), 0);
     let wiped = node.request("DELETE", "/v2/apps/db/tasks?wipe=true", "").await;
     assert_eq!(wiped.json()["tasks"].as_array().map(Vec::len), Some(1));
@@ -119,12 +119,12 @@ async fn reserved_resources_cannot_change() {
             ("PUT", "/v2/groups?force=true", group, below("/apps(0)", path)),
         ];
         for (method, target, body, path) in requests {
-            let answer = node.request(method, target, &body).await;
-            assert_eq!(answer.status, 422, "{method} {target} {body}: {}", answer.text);
-            let details = answer.json()["details"].clone();
-            let named = details.as_array().into_iter().flatten().find(|d| d["path"] == *path);
-            let named = named.unwrap_or_else(|| panic!("{method} {target} {path}: {details}"));
-            assert!(named["errors"][0].as_str().unwrap_or("").contains(message), "{named}");
+            let response = node.request(method, target, &body).await;
+            assert_eq!(response.status, 422, "{method} {target} {body}: {}", response.text);
+            let details = response.json()["details"].clone();
+            let detail = details.as_array().into_iter().flatten().find(|d| d["path"] == *path);
+            let detail = detail.unwrap_or_else(|| panic!("{method} {target} {path}: {details}"));
+            assert!(detail["errors"][0].as_str().unwrap_or("").contains(message), "{detail}");
         }
     }
     // All other changes are allowed.
@@ -148,14 +148,14 @@ fn below(prefix: &str, path: &str) -> String {
 #[tokio::test]
 async fn rolling_back_to_a_version_without_the_volumes_is_rejected() {
     let node = Node::start().await;
-    let plain = node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
+    let stateless = node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
     let with =
         node.request("PUT", "/v2/apps/db?force=true", &DB.replace("\"cpus\":0.1,", "")).await;
     assert_eq!(with.status, 200, "{}", with.text);
-    let back = json!({"version": plain["version"]}).to_string();
-    let refused = node.request("PUT", "/v2/apps/db?force=true", &back).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
-    assert_eq!(refused.json()["details"][0]["path"], "/container/volumes");
+    let back = json!({"version": stateless["version"]}).to_string();
+    let rejected = node.request("PUT", "/v2/apps/db?force=true", &back).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
+    assert_eq!(rejected.json()["details"][0]["path"], "/container/volumes");
 }
 
 #[tokio::test]
@@ -173,10 +173,10 @@ async fn unsupported_volume_types_are_rejected() {
         volume["containerPath"] = "data".into();
         volume["mode"] = "RW".into();
         app["container"]["volumes"] = json!([volume]);
-        let answer = node.request("POST", "/v2/apps", &app.to_string()).await;
-        assert_eq!(answer.status, 422, "{}", answer.text);
+        let response = node.request("POST", "/v2/apps", &app.to_string()).await;
+        assert_eq!(response.status, 422, "{}", response.text);
         let path = format!("/container/volumes(0){path}");
-        assert_eq!(answer.json()["details"][0]["path"], path.as_str(), "{}", answer.text);
+        assert_eq!(response.json()["details"][0]["path"], path.as_str(), "{}", response.text);
     }
 }
 
@@ -193,20 +193,20 @@ async fn volumes_are_listed_and_released_by_id() {
         };
         list.as_array().unwrap().iter().map(row).collect()
     };
-    let (one, two) = ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
-    assert_eq!(rows(&node).await, [one, two, "old#data#9 - node1 leftOver 0 7"]);
+    let (used, two) = ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
+    assert_eq!(rows(&node).await, [used, two, "old#data#9 - node1 leftOver 0 7"]);
     for (id, status) in [("db%23data%231", 409), ("db%23data%232", 200), ("old%23data%239", 200)] {
-        let answer = node.request("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;
-        assert_eq!(answer.status, status, "{id}: {}", answer.text);
+        let response = node.request("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;
+        assert_eq!(response.status, status, "{id}: {}", response.text);
     }
     let unknown = node.request("DELETE", "/v1/bramble/volumes/x", "").await;
     assert_eq!((unknown.status, unknown.text.contains("volume 'x' does not exist")), (404, true));
-    let gone = ["db#data#2 - node1 givenUp 10485760 0", "old#data#9 - node1 givenUp 0 7"];
-    assert_eq!(rows(&node).await, [one, gone[0], gone[1]]);
+    let released = ["db#data#2 - node1 givenUp 10485760 0", "old#data#9 - node1 givenUp 0 7"];
+    assert_eq!(rows(&node).await, [used, released[0], released[1]]);
     assert_eq!((goals(&node), released_volume_count(&node)), (vec![Goal::Running], 2));
 
     // Without its agent the volume is listed, but its used size is unknown.
-    let alone = self::node().await;
-    let unknown = rows(&alone).await;
+    let agentless = self::node().await;
+    let unknown = rows(&agentless).await;
     assert_eq!(unknown[0], "db#data#1 /db node1 used 10485760 null");
 }

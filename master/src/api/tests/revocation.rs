@@ -36,8 +36,8 @@ async fn add_user(node: &Node, name: &str, role: &str) -> String {
 
 async fn add_token(node: &Node, user: &str, name: &str) -> String {
     let path = format!("/v1/bramble/users/{user}/tokens/{name}");
-    let answer = root(node, "PUT", &path, &json!({"days": 1})).await;
-    answer.json()["token"].as_str().expect("a token").to_string()
+    let response = root(node, "PUT", &path, &json!({"days": 1})).await;
+    response.json()["token"].as_str().expect("a token").to_string()
 }
 
 /// Open every kind of stream. Each task ends when its stream does.
@@ -59,14 +59,14 @@ async fn open_streams(
     ] {
         let headers = [headers, &[credential, ("Origin", &origin), ("Host", &host)]].concat();
         let mut client = node.tcp().await;
-        let answer = client.open(method, path, &headers, "").await;
-        assert!([101, 200].contains(&answer.status().as_u16()), "{path}: {answer:?}");
+        let response = client.open(method, path, &headers, "").await;
+        assert!([101, 200].contains(&response.status().as_u16()), "{path}: {response:?}");
         let reading = tokio::spawn(async move {
             let _client = client;
-            if answer.status() == 200 {
-                return drop(answer.into_body().collect().await);
+            if response.status() == 200 {
+                return drop(response.into_body().collect().await);
             }
-            let mut stream = TokioIo::new(hyper::upgrade::on(answer).await.expect("upgrades"));
+            let mut stream = TokioIo::new(hyper::upgrade::on(response).await.expect("upgrades"));
             drop(stream.read_to_end(&mut Vec::new()).await);
         });
         streams.push((path, reading));
@@ -76,7 +76,7 @@ async fn open_streams(
 
 async fn revoke(node: &Node, how: &str, token: &str) {
     let (user, none) = ("/v1/bramble/users/joe", Value::Null);
-    let answer = match how {
+    let response = match how {
         "remove user" => root(node, "DELETE", user, &none).await,
         "demote" => root(node, "PUT", user, &json!({"rights": {"/other": "view"}})).await,
         "change password" => root(node, "PUT", user, &json!({"password": "other-password"})).await,
@@ -88,7 +88,7 @@ async fn revoke(node: &Node, how: &str, token: &str) {
             });
         }
     };
-    assert!(answer.status < 300, "{how}: {answer:?}");
+    assert!(response.status < 300, "{how}: {response:?}");
 }
 
 #[tokio::test]
@@ -122,8 +122,8 @@ async fn every_stream_ends_when_its_credential_is_revoked() {
         let streams = open_streams(&node, (header, &value)).await;
         revoke(&node, how, name).await;
         for (path, stream) in streams {
-            let ended = timeout(Duration::from_secs(120), stream).await;
-            ended.unwrap_or_else(|_| panic!("{kind}, {how}: {path} stays open")).expect("reads");
+            let result = timeout(Duration::from_secs(120), stream).await;
+            result.unwrap_or_else(|_| panic!("{kind}, {how}: {path} stays open")).expect("reads");
         }
         for (path, stream) in unaffected {
             assert!(!stream.is_finished(), "{kind}, {how}: another user's {path} ended");
@@ -141,11 +141,11 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
     let put = async |path: &str, body: Value| {
         with(&node, &bearer, "PUT", &format!("/v1/bramble/{path}"), &body.to_string()).await
     };
-    let own = with(&node, &bearer, "GET", "/v1/bramble/whoami/tokens", "").await.json();
-    let end = &own["tokens"][0]["expiresAt"];
-    assert!(end.is_string(), "{own}");
+    let token_list = with(&node, &bearer, "GET", "/v1/bramble/whoami/tokens", "").await.json();
+    let expires_at = &token_list["tokens"][0]["expiresAt"];
+    assert!(expires_at.is_string(), "{token_list}");
     for (path, days) in [("whoami/tokens/x", json!(null)), ("users/joe/tokens/y", json!(30))] {
-        assert_eq!(put(path, json!({"days": days})).await.json()["expiresAt"], *end, "{path}");
+        assert_eq!(put(path, json!({"days": days})).await.json()["expiresAt"], *expires_at, "{path}");
     }
     for path in ["whoami", "users/joe"] {
         for current in [json!(null), json!("wrong-password"), json!(token)] {
@@ -157,9 +157,9 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
     assert_eq!(node.request("POST", "/ui/login", &form).await.status, 303);
     let all = with(&node, &bearer, "GET", "/v1/bramble/whoami/tokens", "").await.json();
     let tokens = all["tokens"].as_array().expect("a list");
-    assert!(tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *end), "{all}");
-    let lasting = put("whoami/tokens/z", json!({"currentPassword": "first-password"})).await;
-    assert!(lasting.status == 201 && lasting.json()["expiresAt"].is_null(), "{lasting:?}");
+    assert!(tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *expires_at), "{all}");
+    let permanent = put("whoami/tokens/z", json!({"currentPassword": "first-password"})).await;
+    assert!(permanent.status == 201 && permanent.json()["expiresAt"].is_null(), "{permanent:?}");
     let change = json!({"password": "other-password", "currentPassword": "first-password"});
     assert_eq!(put("whoami", change).await.status, 204);
     assert_eq!(put("whoami/tokens/x", json!({})).await.status, 201, "API tokens stay valid");
@@ -173,9 +173,9 @@ async fn the_oldest_login_makes_room_for_a_new_one() {
     for number in 0..101 {
         add_token(&node, "joe", &format!("login-{number:08x}-runner")).await;
     }
-    let own = with(&node, &joe, "GET", "/v1/bramble/whoami/tokens", "").await;
-    assert_eq!(own.json()["tokens"].as_array().expect("a list").len(), 101);
-    assert!(own.text.contains("\"ci\"") && !own.text.contains("login-00000000"), "{own:?}");
+    let tokens = with(&node, &joe, "GET", "/v1/bramble/whoami/tokens", "").await;
+    assert_eq!(tokens.json()["tokens"].as_array().expect("a list").len(), 101);
+    assert!(tokens.text.contains("\"ci\"") && !tokens.text.contains("login-00000000"), "{tokens:?}");
 }
 
 #[tokio::test]
@@ -187,12 +187,12 @@ async fn the_last_administrator_and_the_ca_are_protected() {
     for (method, body) in
         [("DELETE", ""), ("PUT", r#"{"grant":{"/":"view"}}"#), ("PUT", r#"{"password":""}"#)]
     {
-        let answer = with(&node, &admin, method, ann, body).await;
-        assert!(answer.status == 403 && answer.text.contains("last administrator"), "{answer:?}");
+        let response = with(&node, &admin, method, ann, body).await;
+        assert!(response.status == 403 && response.text.contains("last administrator"), "{response:?}");
     }
     let again = r#"{"create":true,"password":"other-password","grant":{"/":"view"}}"#;
-    let answer = with(&node, &admin, "PUT", "/v1/bramble/users/joe", again).await;
-    assert!(answer.text.contains("already exists"), "{answer:?}");
+    let response = with(&node, &admin, "PUT", "/v1/bramble/users/joe", again).await;
+    assert!(response.text.contains("already exists"), "{response:?}");
 
     let ca = "/v1/bramble/secrets/https-authority";
     let mounts = json!({"id": "/b", "cmd": "true", "secrets": {"s": {"source": "/https-authority"}},
@@ -204,8 +204,8 @@ async fn the_last_administrator_and_the_ca_are_protected() {
         (&admin, "DELETE", ca.into(), String::new(), 403),
         (&admin, "DELETE", format!("{ca}?force=true"), String::new(), 200),
     ] {
-        let answer = with(&node, login, method, &path, &body).await;
-        assert_eq!(answer.status, status, "{method} {path}: {answer:?}");
+        let response = with(&node, login, method, &path, &body).await;
+        assert_eq!(response.status, status, "{method} {path}: {response:?}");
     }
     assert_eq!(root(&node, "DELETE", ann, &Value::Null).await.status, 204);
 }

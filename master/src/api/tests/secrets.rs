@@ -14,9 +14,9 @@ const VALUE: &str = "hush-93f1";
 async fn put(node: &Node, name: &str, kind: &str, body: impl Into<Vec<u8>>) -> (u16, String) {
     let headers: &[(&str, &str)] = if kind.is_empty() { &[] } else { &[("Content-Type", kind)] };
     let path = format!("/v1/bramble/secrets/{name}");
-    let answer = node.tcp().await.request("PUT", &path, headers, body.into()).await;
-    assert!(!answer.text.contains(VALUE), "{}", answer.text);
-    (answer.status, answer.text)
+    let response = node.tcp().await.request("PUT", &path, headers, body.into()).await;
+    assert!(!response.text.contains(VALUE), "{}", response.text);
+    (response.status, response.text)
 }
 
 /// The bytes that the log and a snapshot would contain.
@@ -83,10 +83,10 @@ async fn invalid_secrets_are_rejected_without_echoing_the_value() {
         ("a%20b", "", VALUE.into(), 422, "letters, digits"),
         ("..", "", VALUE.into(), 422, "letters, digits"),
     ];
-    for (name, kind, body, status, words) in rows {
-        let told = put(&node, name, kind, body).await;
-        assert_eq!(told.0, status, "{name} {kind}: {}", told.1);
-        assert!(told.1.contains(words), "{name} {kind}: {}", told.1);
+    for (name, kind, body, status, expected) in rows {
+        let response = put(&node, name, kind, body).await;
+        assert_eq!(response.0, status, "{name} {kind}: {}", response.1);
+        assert!(response.1.contains(expected), "{name} {kind}: {}", response.1);
     }
     assert!(node.store.read(|state| state.secrets.is_empty()));
     let largest = put(&node, "a", "", vec![b'x'; SECRET_BYTES_MAX]).await;
@@ -142,12 +142,12 @@ async fn why_and_the_queue_name_a_missing_secret() {
     assert_eq!(reason["missing"], "secret 'prod/db' does not exist");
     assert_eq!(reason["change"], "bramble secret put prod/db");
     let mut entry = QueueEntry::default();
-    let refused = Unplaced {
+    let unplaced = Unplaced {
         instance_id: InstanceId::new("i"),
         app_id: AppId::new("/web"),
         per_agent: vec![(agent_id, vec![Reason::SecretMissing { name: "prod/db".into() }])],
     };
-    entry.refuse(&refused, &[offer], Time(1));
+    entry.refuse(&unplaced, &[offer], Time(1));
     node.refusals.0.lock().unwrap().insert(AppId::new("/web"), entry);
     let queue = node.get("/v2/queue?embed=lastUnusedOffers").await.json();
     let reasons = queue["queue"][0]["lastUnusedOffers"][0]["reason"].clone();

@@ -62,8 +62,8 @@ async fn shown(node: &Node) -> Value {
     node.get("/v1/bramble/deployments").await.json()
 }
 
-async fn post_action(node: &Node, id: &str, word: &str) -> TestResponse {
-    node.request("POST", &format!("/v1/bramble/deployments/{id}/{word}"), "").await
+async fn post_action(node: &Node, id: &str, action: &str) -> TestResponse {
+    node.request("POST", &format!("/v1/bramble/deployments/{id}/{action}"), "").await
 }
 
 #[tokio::test]
@@ -89,10 +89,10 @@ async fn a_canary_is_shown_and_promoted() {
     assert_eq!(set(&app["new"]), (Some(1), Some(1), Some(1), Some(true)));
     assert_eq!(app.get("deadline"), None, "{app}");
     // Marathon's own deployment list has no rollout fields.
-    let plain = node.get("/v2/deployments").await.json();
-    let mut keys: Vec<&String> = plain[0].as_object().unwrap().keys().collect();
+    let deployments = node.get("/v2/deployments").await.json();
+    let mut keys: Vec<&String> = deployments[0].as_object().unwrap().keys().collect();
     keys.sort();
-    let known = [
+    let expected = [
         "affectedApps",
         "affectedPods",
         "currentActions",
@@ -102,7 +102,7 @@ async fn a_canary_is_shown_and_promoted() {
         "totalSteps",
         "version",
     ];
-    assert_eq!(keys, known);
+    assert_eq!(keys, expected);
     let promoted = post_action(&node, &id, "promote").await;
     assert_eq!(promoted.status, 200, "{}", promoted.text);
     assert_eq!(promoted.json(), json!({ "version": all[0]["version"], "deploymentId": id }));
@@ -140,9 +140,9 @@ async fn a_withdrawal_is_reported_with_its_reason() {
     let reason = "The deployment was withdrawn";
     assert_eq!(all[0]["undoes"], json!({ "deploymentId": id, "reason": reason }));
     // The rollback is not a canary deployment itself.
-    let refused = post_action(&node, &back, "withdraw").await;
-    assert_eq!(refused.status, 409, "{}", refused.text);
-    assert!(refused.text.contains("not a canary or blue/green deployment"), "{}", refused.text);
+    let rejected = post_action(&node, &back, "withdraw").await;
+    assert_eq!(rejected.status, 409, "{}", rejected.text);
+    assert!(rejected.text.contains("not a canary or blue/green deployment"), "{}", rejected.text);
     let app = node.get("/v2/apps/a").await.json()["app"].clone();
     assert_eq!((&app["cmd"], &app["labels"]), (&json!("sleep 100"), &json!({})));
     // The tasks of the old version have the latest configuration again.
@@ -166,9 +166,9 @@ async fn invalid_rollout_labels_are_rejected_by_name() {
     for (labels, path, message) in rows {
         let body = json!({ "id": "a", "cmd": "x y", "labels": labels,
             "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 } });
-        let answer = node.request("POST", "/v2/apps", &body.to_string()).await;
-        assert_eq!(answer.status, 422, "{body}: {}", answer.text);
-        let details = &answer.json()["details"];
+        let response = node.request("POST", "/v2/apps", &body.to_string()).await;
+        assert_eq!(response.status, 422, "{body}: {}", response.text);
+        let details = &response.json()["details"];
         assert_eq!(
             (details[0]["path"].as_str(), details.as_array().unwrap().len()),
             (Some(path), 1)
@@ -179,10 +179,10 @@ async fn invalid_rollout_labels_are_rejected_by_name() {
         "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 },
         "container": { "type": "MESOS", "volumes": [
             { "containerPath": "data", "mode": "RW", "persistent": { "size": 10 } }] } });
-    let answer = node.request("POST", "/v2/apps", &resident.to_string()).await;
-    assert_eq!(answer.status, 422, "{}", answer.text);
-    assert!(answer.text.contains("/labels/BRAMBLE_BLUEGREEN"), "{}", answer.text);
-    assert!(answer.text.contains("persistent volumes"), "{}", answer.text);
+    let response = node.request("POST", "/v2/apps", &resident.to_string()).await;
+    assert_eq!(response.status, 422, "{}", response.text);
+    assert!(response.text.contains("/labels/BRAMBLE_BLUEGREEN"), "{}", response.text);
+    assert!(response.text.contains("persistent volumes"), "{}", response.text);
 }
 
 #[tokio::test]

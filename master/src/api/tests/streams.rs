@@ -37,7 +37,7 @@ async fn logs_come_from_the_tasks_agent() {
         assert_eq!((logs.status, logs.text.as_str()), (200, "one\ntwo\n"), "{name}");
         assert_eq!(logs.header("content-type"), "text/plain; charset=utf-8");
     }
-    let seen = node.agents.requests.lock().unwrap().clone();
+    let requests = node.agents.requests.lock().unwrap().clone();
     let want = StreamRequest::Logs {
         since: None,
         timestamps: false,
@@ -46,7 +46,7 @@ async fn logs_come_from_the_tasks_agent() {
         follow: false,
         tail_lines: Some(5),
     };
-    assert_eq!(seen, vec![want; 4]);
+    assert_eq!(requests, vec![want; 4]);
 }
 
 #[tokio::test]
@@ -54,8 +54,8 @@ async fn logs_are_refused_with_a_reason() {
     let node = node().await;
     node.edit(|all| {
         let id = state::running(all, "/a", "far");
-        let far = all.instances.get_mut(&id.instance().unwrap()).unwrap();
-        far.task.as_mut().unwrap().agent_id = AgentId::new("gone");
+        let remote = all.instances.get_mut(&id.instance().unwrap()).unwrap();
+        remote.task.as_mut().unwrap().agent_id = AgentId::new("gone");
     });
     let rows = [
         ("/v1/bramble/tasks/nope/logs", 404, r#"{"message":"Task 'nope' does not exist"}"#),
@@ -72,8 +72,8 @@ async fn logs_are_refused_with_a_reason() {
         ),
     ];
     for (path, status, text) in rows {
-        let answer = node.get(path).await;
-        assert_eq!((answer.status, answer.text.as_str()), (status, text), "{path}");
+        let response = node.get(path).await;
+        assert_eq!((response.status, response.text.as_str()), (status, text), "{path}");
     }
     let post = node.request("POST", "/v1/bramble/tasks/a/logs", "").await;
     assert_eq!(post.status, 405);
@@ -83,8 +83,8 @@ async fn logs_are_refused_with_a_reason() {
 async fn a_followed_log_arrives_at_once_and_ends_with_its_reader() {
     let node = node().await;
     let mut client = node.tcp().await;
-    let answer = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
-    let mut body = answer.into_body();
+    let response = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
+    let mut body = response.into_body();
     let mut text = Vec::new();
     while text.len() < 8 {
         text.extend_from_slice(body.frame().await.unwrap().unwrap().data_ref().unwrap());
@@ -98,10 +98,10 @@ async fn a_followed_log_arrives_at_once_and_ends_with_its_reader() {
 async fn a_followed_log_does_not_hold_up_a_shutdown() {
     let node = node().await;
     let mut client = node.tcp().await;
-    let answer = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
+    let response = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
     node.stop.cancel();
     node.served.await.unwrap();
-    assert!(answer.into_body().collect().await.is_ok(), "it ends cleanly");
+    assert!(response.into_body().collect().await.is_ok(), "it ends cleanly");
 }
 
 const UPGRADE: [(&str, &str); 2] = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
@@ -111,20 +111,20 @@ async fn exec_relays_frames_both_ways() {
     let node = node().await;
     for mut client in [node.tcp().await, node.unix().await] {
         let path = "/v1/bramble/tasks/a/exec?arg=sh&arg=-c&arg=echo+hi&tty=true&rows=50";
-        let answer = client.open("POST", path, &UPGRADE, "").await;
-        assert_eq!(answer.status(), 101);
-        assert_eq!(answer.headers()["upgrade"], EXEC_UPGRADE);
-        let mut stream = TokioIo::new(hyper::upgrade::on(answer).await.unwrap());
+        let response = client.open("POST", path, &UPGRADE, "").await;
+        assert_eq!(response.status(), 101);
+        assert_eq!(response.headers()["upgrade"], EXEC_UPGRADE);
+        let mut stream = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
         write_frame(&mut stream, &ExecInput::Stdin(b"hello".to_vec())).await.unwrap();
         let output: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(output, Some(ExecOutput::Stdout(b"hello".to_vec())));
         write_frame(&mut stream, &ExecInput::StdinClosed).await.unwrap();
         let output: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(output, Some(ExecOutput::Exited(7)));
-        let end: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
-        assert_eq!(end, None);
+        let last_frame: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
+        assert_eq!(last_frame, None);
     }
-    let seen = node.agents.requests.lock().unwrap().clone();
+    let requests = node.agents.requests.lock().unwrap().clone();
     let want = StreamRequest::Exec {
         task_id: bramble_core::model::TaskId::new(TASK),
         command: ["sh", "-c", "echo hi"].map(str::to_string).to_vec(),
@@ -132,15 +132,15 @@ async fn exec_relays_frames_both_ways() {
         rows: 50,
         columns: 80,
     };
-    assert_eq!(seen, vec![want; 2]);
+    assert_eq!(requests, vec![want; 2]);
 }
 
 #[tokio::test]
 async fn unread_input_does_not_lose_command_output() {
     let node = node().await;
     for mut client in [node.tcp().await, node.unix().await] {
-        let answer = client.open("POST", "/v1/bramble/tasks/a/exec?arg=x", &UPGRADE, "").await;
-        let stream = TokioIo::new(hyper::upgrade::on(answer).await.unwrap());
+        let response = client.open("POST", "/v1/bramble/tasks/a/exec?arg=x", &UPGRADE, "").await;
+        let stream = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
         let (mut down, mut up) = tokio::io::split(stream);
         let typing = tokio::spawn(async move {
             write_frame(&mut up, &ExecInput::Stdin(UNREAD.to_vec())).await.unwrap();
@@ -155,8 +155,8 @@ async fn unread_input_does_not_lose_command_output() {
             let output: Option<ExecOutput> = read_frame(&mut down).await.unwrap();
             assert!(matches!(output, Some(ExecOutput::Stdout(_))), "{output:?}");
         }
-        let end: Option<ExecOutput> = read_frame(&mut down).await.unwrap();
-        assert_eq!(end, Some(ExecOutput::Exited(7)));
+        let last_frame: Option<ExecOutput> = read_frame(&mut down).await.unwrap();
+        assert_eq!(last_frame, Some(ExecOutput::Exited(7)));
         typing.abort();
     }
 }
@@ -188,9 +188,9 @@ async fn exec_needs_an_upgrade_a_command_and_a_running_task() {
     ];
     for (path, headers, status, message) in rows {
         let path = format!("/v1/bramble/tasks/{path}");
-        let answer = node.tcp().await.request("POST", &path, headers, "").await;
-        assert_eq!(answer.status, status, "{path}: {}", answer.text);
-        assert_eq!(answer.json()["message"], message, "{path}");
+        let response = node.tcp().await.request("POST", &path, headers, "").await;
+        assert_eq!(response.status, status, "{path}: {}", response.text);
+        assert_eq!(response.json()["message"], message, "{path}");
     }
 }
 
@@ -207,18 +207,18 @@ fn held() -> ImageView {
 }
 
 async fn load(client: &mut Client, path: &str, archive: Body) -> Vec<LoadLine> {
-    let answer = client.request("POST", path, &[], archive).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    assert_eq!(answer.header("content-type"), "application/x-ndjson");
-    answer.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    let response = client.request("POST", path, &[], archive).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    assert_eq!(response.header("content-type"), "application/x-ndjson");
+    response.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn archive(first: &'static [u8], mebibytes: usize) -> Body {
     let rest = Bytes::from(vec![b'x'; 1 << 20]);
-    let pieces = std::iter::once(Bytes::from_static(first))
+    let chunks = std::iter::once(Bytes::from_static(first))
         .chain(std::iter::repeat_n(rest, mebibytes))
         .map(Ok::<_, String>);
-    Body::from_stream(futures_util::stream::iter(pieces))
+    Body::from_stream(futures_util::stream::iter(chunks))
 }
 
 #[tokio::test]
@@ -250,9 +250,9 @@ async fn a_bad_archive_is_rejected_during_the_upload() {
     let mut client = node.tcp().await;
     let lines = load(&mut client, "/v1/bramble/images", archive(b"bad", 16)).await;
     assert_eq!(lines, [LoadLine::Failed("not an archive".into())]);
-    let nobody = node.request("POST", "/v1/bramble/images?agent=nobody", "").await;
-    assert_eq!(nobody.status, 422);
-    assert_eq!(nobody.json()["message"], "agent 'nobody' does not exist");
+    let unknown_agent = node.request("POST", "/v1/bramble/images?agent=nobody", "").await;
+    assert_eq!(unknown_agent.status, 422);
+    assert_eq!(unknown_agent.json()["message"], "agent 'nobody' does not exist");
 }
 
 #[tokio::test]
@@ -270,9 +270,9 @@ async fn a_truncated_archive_is_detected() {
 async fn loading_an_image_requires_a_connected_agent() {
     let node = Node::start().await;
     assert_eq!(node.get("/v1/bramble/images").await.text, "[]");
-    let answer = node.request("POST", "/v1/bramble/images", "").await;
+    let response = node.request("POST", "/v1/bramble/images", "").await;
     assert_eq!(
-        (answer.status, answer.text.as_str()),
+        (response.status, response.text.as_str()),
         (503, r#"{"message":"no agent is connected"}"#)
     );
 }
@@ -282,20 +282,20 @@ async fn os_images_are_listed_staged_and_tried() {
     let node = node().await;
     let all = node.get("/v1/bramble/os").await.json();
     assert_eq!((&all[0]["host"], &all[0]["slots"]["board"]), (&json!("node1"), &json!("x86")));
-    let one = node.get("/v1/bramble/agents/node1/os").await.json();
-    assert_eq!(one["slots"]["slot"], "a");
+    let node_os = node.get("/v1/bramble/agents/node1/os").await.json();
+    assert_eq!(node_os["slots"]["slot"], "a");
     let mut client = node.tcp().await;
     let lines = load(&mut client, "/v1/bramble/agents/node1/os", archive(b"tar", 16)).await;
     assert!(matches!(lines.last(), Some(LoadLine::Done(_))), "{lines:?}");
-    let answer = node.request("POST", "/v1/bramble/agents/node1/os/try?alone=true", "").await;
-    assert_eq!(answer.status, 503, "{}", answer.text);
-    assert!(answer.text.contains("the spare slot is empty"), "{}", answer.text);
-    let answer = node.request("POST", "/v1/bramble/agents/node1/os/confirm", "").await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    let seen = node.agents.requests.lock().unwrap().clone();
+    let response = node.request("POST", "/v1/bramble/agents/node1/os/try?alone=true", "").await;
+    assert_eq!(response.status, 503, "{}", response.text);
+    assert!(response.text.contains("the spare slot is empty"), "{}", response.text);
+    let response = node.request("POST", "/v1/bramble/agents/node1/os/confirm", "").await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    let requests = node.agents.requests.lock().unwrap().clone();
     assert!(
-        seen.contains(&StreamRequest::Os(OsRequest::Try { alone: true, drained: false })),
-        "{seen:?}"
+        requests.contains(&StreamRequest::Os(OsRequest::Try { alone: true, drained: false })),
+        "{requests:?}"
     );
     assert_eq!(node.get("/v1/bramble/agents/nobody/os").await.status, 404);
     assert_eq!(node.request("DELETE", "/v1/bramble/agents/node1/os", "").await.status, 405);

@@ -16,9 +16,9 @@ async fn ping_honors_the_accept_header() {
         ("image/png", 204, "", ""),
     ];
     for (accept, status, kind, body) in rows {
-        let answer = node.tcp().await.request("GET", "/ping", &[("Accept", accept)], "").await;
-        assert_eq!((answer.status, answer.text.as_str()), (status, body), "{accept}");
-        assert_eq!(answer.header("content-type"), kind, "{accept}");
+        let response = node.tcp().await.request("GET", "/ping", &[("Accept", accept)], "").await;
+        assert_eq!((response.status, response.text.as_str()), (status, body), "{accept}");
+        assert_eq!(response.header("content-type"), kind, "{accept}");
     }
     let head = node.request("HEAD", "/ping", "").await;
     assert_eq!((head.status, head.text.as_str()), (200, ""));
@@ -28,7 +28,7 @@ async fn ping_honors_the_accept_header() {
 async fn every_response_carries_the_common_headers() {
     let node = Node::start().await;
     for path in ["/v2/apps", "/ping", "/nowhere"] {
-        let answer = node.get(path).await;
+        let response = node.get(path).await;
         let leader = format!("http://node1:{}", node.http.port());
         for (name, want) in [
             ("x-marathon-leader", leader.as_str()),
@@ -38,7 +38,7 @@ async fn every_response_carries_the_common_headers() {
             ("pragma", "no-cache"),
             ("expires", "0"),
         ] {
-            assert_eq!(answer.header(name), want, "{path} {name}");
+            assert_eq!(response.header(name), want, "{path} {name}");
         }
     }
 }
@@ -112,12 +112,12 @@ async fn status_agents_and_token() {
 #[tokio::test]
 async fn backups_are_only_served_on_the_local_socket() {
     let node = Node::start().await;
-    let answer = node.unix().await.request("GET", "/v1/bramble/backup", &[], "").await;
-    assert_eq!((answer.status, answer.text.as_str()), (200, "everything"));
-    assert_eq!(answer.header("content-type"), "application/octet-stream");
-    let answer = node.get("/v1/bramble/backup").await;
-    assert_eq!(answer.status, 403);
-    assert!(answer.text.contains("only served on the local socket"), "{}", answer.text);
+    let response = node.unix().await.request("GET", "/v1/bramble/backup", &[], "").await;
+    assert_eq!((response.status, response.text.as_str()), (200, "everything"));
+    assert_eq!(response.header("content-type"), "application/octet-stream");
+    let response = node.get("/v1/bramble/backup").await;
+    assert_eq!(response.status, 403);
+    assert!(response.text.contains("only served on the local socket"), "{}", response.text);
     assert_eq!(node.unix().await.request("POST", "/v1/bramble/backup", &[], "").await.status, 405);
 }
 
@@ -131,8 +131,8 @@ async fn an_ambiguous_node_name_marks_the_unreachable_candidate() {
         old.id = AgentId::new("older-self");
         all.agents.insert(old.id.clone(), old);
     });
-    let refused = node.unix().await.request("DELETE", "/v1/bramble/nodes/node1", &[], "").await;
-    let answer: serde_json::Value = serde_json::from_str(&refused.text).unwrap();
-    assert_eq!((refused.status, &answer["candidates"]), (409, &json!([AGENT, "older-self"])));
-    assert_eq!(answer["message"], "'node1' could be any of: agent-1, older-self (unreachable)");
+    let rejected = node.unix().await.request("DELETE", "/v1/bramble/nodes/node1", &[], "").await;
+    let body: serde_json::Value = serde_json::from_str(&rejected.text).unwrap();
+    assert_eq!((rejected.status, &body["candidates"]), (409, &json!([AGENT, "older-self"])));
+    assert_eq!(body["message"], "'node1' could be any of: agent-1, older-self (unreachable)");
 }

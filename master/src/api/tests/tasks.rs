@@ -58,8 +58,8 @@ async fn lists_in_json_and_text() {
     }
     let all = node.get("/v2/tasks").await.json();
     assert_eq!(all["tasks"][0]["servicePorts"], json!([10_001, 10_002]));
-    let own = node.get("/v2/apps/g/web/tasks").await.json();
-    assert_eq!(own["tasks"][0]["servicePorts"], json!([]));
+    let app_tasks = node.get("/v2/apps/g/web/tasks").await.json();
+    assert_eq!(app_tasks["tasks"][0]["servicePorts"], json!([]));
     assert_eq!(node.get("/v2/apps/nope/tasks").await.status, 404);
 
     let web = "g_web\t10001\tnode1:31000\tnode1:31000\t\ng_web\t10002\t\n";
@@ -75,8 +75,8 @@ async fn lists_in_json_and_text() {
 #[tokio::test]
 async fn kills_without_scale_leave_the_count() {
     let node = two_apps().await;
-    let one = node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
-    assert_eq!((one.status, &one.json()["task"]["id"]), (200, &json!(ONE)));
+    let killed = node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
+    assert_eq!((killed.status, &killed.json()["task"]["id"]), (200, &json!(ONE)));
     let body = format!(r#"{{"ids":["{TWO}","g_web.instance-unknown._app.1"]}}"#);
     let some = node.request("POST", "/v2/tasks/delete", &body).await;
     assert_eq!((some.status, ids(&some.json())), (200, vec![TWO.to_string()]));
@@ -85,8 +85,8 @@ async fn kills_without_scale_leave_the_count() {
         assert_eq!(goals, [Goal::Decommissioned, Goal::Decommissioned, Goal::Running]);
         assert_eq!(state.apps[&AppId::new("/g/web")].app.instances, 3);
     });
-    let elsewhere = node.request("DELETE", "/v2/apps/g/web/tasks?host=other", "").await;
-    assert_eq!((elsewhere.status, elsewhere.text.as_str()), (200, r#"{"tasks":[]}"#));
+    let other_host = node.request("DELETE", "/v2/apps/g/web/tasks?host=other", "").await;
+    assert_eq!((other_host.status, other_host.text.as_str()), (200, r#"{"tasks":[]}"#));
     let all = node.request("DELETE", "/v2/apps/g/web/tasks?host=*", "").await;
     assert_eq!(ids(&all.json()).len(), 3);
 }
@@ -94,10 +94,10 @@ async fn kills_without_scale_leave_the_count() {
 #[tokio::test]
 async fn kills_with_scale_take_exactly_these_off_the_count() {
     let node = two_apps().await;
-    let answer =
+    let response =
         node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}?scale=True"), "").await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    assert_eq!(answer.json()["deploymentId"], answer.header("marathon-deployment-id"));
+    assert_eq!(response.status, 200, "{}", response.text);
+    assert_eq!(response.json()["deploymentId"], response.header("marathon-deployment-id"));
     node.store.read(|state| {
         assert_eq!(state.apps[&AppId::new("/g/web")].app.instances, 2);
         assert_eq!(state.task(&TaskId::new(ONE)).map(|(i, _)| i.goal), Some(Goal::Decommissioned));
@@ -139,9 +139,9 @@ async fn invalid_kills_are_rejected() {
         ("POST", "/v2/tasks/delete", r#"{"ids":["x"]}"#, 400, "Invalid task id 'x'."),
     ];
     for (method, path, body, status, message) in rows {
-        let answer = node.request(method, path, body).await;
-        assert_eq!(answer.status, status, "{path}: {}", answer.text);
-        let text = answer.json()["message"].as_str().unwrap().to_string();
+        let response = node.request(method, path, body).await;
+        assert_eq!(response.status, status, "{path}: {}", response.text);
+        let text = response.json()["message"].as_str().unwrap().to_string();
         assert!(text.starts_with(message), "{path}: {text}");
     }
     assert!(node.memory.commands.lock().unwrap().is_empty());
@@ -172,10 +172,10 @@ async fn the_queue_reports_declined_offers_and_their_resources() {
     assert_eq!(node.get("/v2/queue").await.text, r#"{"queue":[]}"#);
     node.edit(|all| {
         state::add_app(all, "/big", 2);
-        let one = state::waiting(all, "/big", "1");
+        let instance_id = state::waiting(all, "/big", "1");
         state::waiting(all, "/big", "2");
-        let refused = Unplaced {
-            instance_id: one,
+        let unplaced = Unplaced {
+            instance_id: instance_id,
             app_id: AppId::new("/big"),
             per_agent: vec![(
                 AgentId::new(state::AGENT),
@@ -187,7 +187,7 @@ async fn the_queue_reports_declined_offers_and_their_resources() {
         };
         let mut entries = node.refusals.0.lock().unwrap();
         let entry = entries.entry(AppId::new("/big")).or_default();
-        entry.refuse(&refused, &[offer()], Time(7000));
+        entry.refuse(&unplaced, &[offer()], Time(7000));
     });
     let item = node.get("/v2/queue?embed=lastUnusedOffers").await.json()["queue"][0].clone();
     assert_eq!((&item["app"]["id"], &item["count"]), (&json!("/big"), &json!(2)));

@@ -41,11 +41,11 @@ pub(super) async fn with(
 async fn node_with_users() -> Node {
     let node = Node::start().await;
     node.edit(|state| state.level = level::USERS);
-    for (name, rights) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))] {
-        let user = json!({"password": format!("{name}-password"), "rights": rights});
-        let answer = root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &user).await;
-        assert_eq!(answer.status, 201, "{answer:?}");
-        assert!(!answer.text.contains("password\":\""), "{answer:?}");
+    for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))] {
+        let user = json!({"password": format!("{name}-password"), "rights": permissions});
+        let response = root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &user).await;
+        assert_eq!(response.status, 201, "{response:?}");
+        assert!(!response.text.contains("password\":\""), "{response:?}");
     }
     node
 }
@@ -58,15 +58,15 @@ async fn users_change_their_groups_and_see_no_others() {
     for (login, id, status) in
         [(&joe, "/shop/web", 201), (&joe, "/shopping", 403), (&ann, "/shop/db", 403)]
     {
-        let answer = with(&node, login, "POST", "/v2/apps", &app(id)).await;
-        assert_eq!(answer.status, status, "{id}: {answer:?}");
+        let response = with(&node, login, "POST", "/v2/apps", &app(id)).await;
+        assert_eq!(response.status, status, "{id}: {response:?}");
     }
     assert_eq!(
         root(&node, "POST", "/v2/apps", &json!({"id": "/own", "cmd": "true"})).await.status,
         201
     );
-    let ids = |answer: TestResponse| {
-        let apps = answer.json()["apps"].as_array().expect("apps").clone();
+    let ids = |response: TestResponse| {
+        let apps = response.json()["apps"].as_array().expect("apps").clone();
         apps.iter().map(|app| app["id"].as_str().expect("an id").to_string()).collect::<Vec<_>>()
     };
     assert_eq!(ids(with(&node, &joe, "GET", "/v2/apps", "").await), ["/shop/web"]);
@@ -94,12 +94,12 @@ async fn users_change_their_groups_and_see_no_others() {
         ),
         ("POST", "/v2/groups", r#"{"id": "/other"}"#),
     ] {
-        let answer = with(&node, &joe, method, path, body).await;
-        assert_eq!(answer.status, 403, "{method} {path}: {answer:?}");
+        let response = with(&node, &joe, method, path, body).await;
+        assert_eq!(response.status, 403, "{method} {path}: {response:?}");
     }
     let group = r#"{"id": "/shop/new", "apps": [{"id": "a", "cmd": "true", "instances": 0}]}"#;
-    let made = with(&node, &joe, "POST", "/v2/groups", group).await;
-    assert_eq!(made.status, 201, "{made:?}");
+    let created = with(&node, &joe, "POST", "/v2/groups", group).await;
+    assert_eq!(created.status, 201, "{created:?}");
     // A secret belongs to the group that prefixes its name.
     let reads = |secret: &str| {
         json!({"id": "/shop/reads", "cmd": "true", "env": {"PW": {"secret": "pw"}},
@@ -107,12 +107,12 @@ async fn users_change_their_groups_and_see_no_others() {
         .to_string()
     };
     for (secret, status) in [("db/password", 403), ("shop/password", 201)] {
-        let answer = with(&node, &joe, "POST", "/v2/apps", &reads(secret)).await;
-        assert_eq!(answer.status, status, "{secret}: {answer:?}");
+        let response = with(&node, &joe, "POST", "/v2/apps", &reads(secret)).await;
+        assert_eq!(response.status, status, "{secret}: {response:?}");
     }
     // The app retains secrets that an administrator gave it.
-    let given: serde_json::Value = serde_json::from_str(&reads("db/password")).expect("JSON");
-    assert_eq!(root(&node, "PUT", "/v2/apps/shop/reads?force=true", &given).await.status, 200);
+    let definition: serde_json::Value = serde_json::from_str(&reads("db/password")).expect("JSON");
+    assert_eq!(root(&node, "PUT", "/v2/apps/shop/reads?force=true", &definition).await.status, 200);
     let scaled = with(&node, &joe, "PUT", "/v2/apps/shop/reads?force=true", r#"{"instances": 2}"#);
     assert_eq!(scaled.await.status, 200);
     // A name prefix never matches tasks in other groups.
@@ -123,8 +123,8 @@ async fn users_change_their_groups_and_see_no_others() {
     let exec = "/v1/bramble/tasks/shop/exec?arg=sh";
     let headers =
         [("Authorization", joe.as_str()), ("Connection", "upgrade"), ("Upgrade", "bramble-exec/1")];
-    let refused = Client::tcp(node.http).await.request("POST", exec, &headers, "").await;
-    assert_eq!(refused.status, 404, "{refused:?}");
+    let rejected = Client::tcp(node.http).await.request("POST", exec, &headers, "").await;
+    assert_eq!(rejected.status, 404, "{rejected:?}");
     let by = node.memory.requesters.lock().expect("a lock").clone();
     let by: Vec<_> = by.iter().map(|by| by.user.as_deref()).collect();
     assert!(by.contains(&Some("joe")) && by.contains(&None), "{by:?}");
@@ -142,14 +142,14 @@ async fn app_history_records_the_user() {
         with(&node, &joe, "POST", "/v2/apps/shop/web/restart?force=true", "").await.status,
         200
     );
-    let told = with(&node, &joe, "GET", "/v1/bramble/history/shop/web", "").await.json();
-    let told = |field: &str| {
-        let changes = told["changes"].as_array().expect("changes").iter();
+    let history = with(&node, &joe, "GET", "/v1/bramble/history/shop/web", "").await.json();
+    let history = |field: &str| {
+        let changes = history["changes"].as_array().expect("changes").iter();
         changes.map(|change| change[field].clone()).collect::<Vec<_>>()
     };
-    assert_eq!(told("what"), ["restarted", "changed", "created"]);
-    assert_eq!(told("user"), [json!("joe"), json!(null), json!("joe")]);
-    assert_eq!(told("differs")[1], json!(["instances: 0 -> 3"]));
+    assert_eq!(history("what"), ["restarted", "changed", "created"]);
+    assert_eq!(history("user"), [json!("joe"), json!(null), json!("joe")]);
+    assert_eq!(history("differs")[1], json!(["instances: 0 -> 3"]));
 }
 
 #[tokio::test]
@@ -172,14 +172,14 @@ async fn tokens_and_passwords_authenticate_users() {
     for login in [basic("joe", "wrong"), basic("ann", &token), "Bearer x".into()] {
         assert!(who(&login).await.is_null(), "{login}");
     }
-    let own = json!({"password": "another-password"}).to_string();
+    let password_change = json!({"password": "another-password"}).to_string();
     assert_eq!(
-        with(&node, &basic("joe", "joe-password"), "PUT", "/v1/bramble/whoami", &own).await.status,
+        with(&node, &basic("joe", "joe-password"), "PUT", "/v1/bramble/whoami", &password_change).await.status,
         204
     );
     assert_eq!(who(&basic("joe", "another-password")).await, "joe");
-    let gone = root(&node, "DELETE", "/v1/bramble/users/joe/tokens/ci", &json!({})).await;
-    assert_eq!(gone.status, 204);
+    let deleted = root(&node, "DELETE", "/v1/bramble/users/joe/tokens/ci", &json!({})).await;
+    assert_eq!(deleted.status, 204);
     assert!(who(&format!("Bearer {token}")).await.is_null());
     assert_eq!(root(&node, "DELETE", "/v1/bramble/users/joe", &json!({})).await.status, 204);
     assert!(who(&basic("joe", "another-password")).await.is_null());
@@ -197,10 +197,10 @@ async fn the_web_ui_has_a_session_login() {
     let mut client = Client::tcp(node.http).await;
     let form = "user=joe&password=joe-password&next=%2Fui%2Fapps";
     let wrong = form.replace("joe-password", "wrong-password");
-    let refused = client.request("POST", "/ui/login", &[html], wrong).await;
+    let rejected = client.request("POST", "/ui/login", &[html], wrong).await;
     assert!(
-        refused.status == 403 && refused.text.contains("Incorrect username or password"),
-        "{refused:?}"
+        rejected.status == 403 && rejected.text.contains("Incorrect username or password"),
+        "{rejected:?}"
     );
     let entered = client.request("POST", "/ui/login", &[html], form).await;
     assert_eq!((entered.status, entered.header("location")), (303, "/ui/apps"), "{entered:?}");
@@ -217,8 +217,8 @@ async fn the_web_ui_has_a_session_login() {
     {
         let headers = [("Cookie", cookie), JSON, ("Origin", origin)];
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
-        let answer = client.request("POST", "/v2/apps", headers, app).await;
-        assert_eq!(answer.status, status, "{origin}: {answer:?}");
+        let response = client.request("POST", "/v2/apps", headers, app).await;
+        assert_eq!(response.status, status, "{origin}: {response:?}");
     }
     let origin = ("Origin", "http://localhost:8080");
     let left = client.request("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
@@ -246,8 +246,8 @@ async fn the_setup_code_creates_exactly_one_user() {
     ] {
         let password = password.replace(' ', "+");
         let form = format!("code={code}&user=ann&password={password}");
-        let answer = client.request("POST", "/ui/first-user", &[], form).await;
-        assert_eq!(answer.status, status, "{code} {password}: {answer:?}");
+        let response = client.request("POST", "/ui/first-user", &[], form).await;
+        assert_eq!(response.status, status, "{code} {password}: {response:?}");
     }
     let who = with(&node, &basic("ann", "long enough"), "GET", "/v1/bramble/whoami", "").await;
     assert_eq!(who.json(), json!({"user": "ann", "rights": {"/": "admin"}}));
@@ -265,7 +265,7 @@ async fn invalid_users_are_rejected_with_the_reason() {
     let good = json!({"password": "long enough", "rights": {"/": "view"}});
     assert_eq!(put("joe", good.clone()).await.status, 409, "not all masters know users");
     node.edit(|state| state.level = level::USERS);
-    for (name, body, told) in [
+    for (name, body, expected) in [
         ("a:b", good.clone(), "invalid name"),
         ("joe", json!({"password": "short", "rights": {"/": "view"}}), "8 characters"),
         ("joe", json!({"password": "long enough"}), "rights"),
@@ -273,9 +273,9 @@ async fn invalid_users_are_rejected_with_the_reason() {
         ("joe", json!({"rights": {"/a b": "view"}}), "invalid group"),
         ("joe", json!({"rights": {"/": "root"}}), "operate"),
     ] {
-        let answer = put(name, body).await;
-        assert_eq!(answer.status, 422, "{answer:?}");
-        assert!(answer.text.contains(told) && !answer.text.contains("hidden-word"), "{answer:?}");
+        let response = put(name, body).await;
+        assert_eq!(response.status, 422, "{response:?}");
+        assert!(response.text.contains(expected) && !response.text.contains("hidden-word"), "{response:?}");
     }
     assert_eq!(put("joe", good).await.status, 201);
 }
@@ -285,13 +285,13 @@ async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
     // Verifying a password takes longer than this in an unoptimized build.
-    let patience = Duration::from_millis(30);
+    let client_timeout = Duration::from_millis(30);
     for _ in 0..2000 {
-        let asked = timeout(patience, with(&node, &joe, "GET", "/v2/apps", "")).await;
-        if let Ok(answer) = asked {
-            return assert_eq!(answer.status, 200, "{answer:?}");
+        let result = timeout(client_timeout, with(&node, &joe, "GET", "/v2/apps", "")).await;
+        if let Ok(response) = result {
+            return assert_eq!(response.status, 200, "{response:?}");
         }
-        sleep(patience).await;
+        sleep(client_timeout).await;
     }
     panic!("the login never succeeds");
 }

@@ -108,22 +108,22 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_bodies_are_rejected_without_buffering() {
-        let pieces = futures_util::stream::iter(
+        let chunks = futures_util::stream::iter(
             (0..200).map(|_| Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 1 << 16]))),
         );
-        let error = read(&HeaderMap::new(), Body::from_stream(pieces)).await.unwrap_err();
+        let error = read(&HeaderMap::new(), Body::from_stream(chunks)).await.unwrap_err();
         assert!(matches!(error, ApiError::BodyTooLarge { limit: BODY_BYTES_MAX }));
-        let whole = read(&HeaderMap::new(), Body::from("abc")).await.unwrap();
-        assert_eq!(whole, b"abc");
+        let complete = read(&HeaderMap::new(), Body::from("abc")).await.unwrap();
+        assert_eq!(complete, b"abc");
     }
 
     #[tokio::test]
     async fn a_truncated_body_is_an_error() {
-        let pieces = futures_util::stream::iter([
+        let chunks = futures_util::stream::iter([
             Ok(Bytes::from_static(b"ab")),
             Err(std::io::Error::other("gone")),
         ]);
-        let error = read(&HeaderMap::new(), Body::from_stream(pieces)).await.unwrap_err();
+        let error = read(&HeaderMap::new(), Body::from_stream(chunks)).await.unwrap_err();
         assert!(matches!(error, ApiError::BodyTruncated));
     }
 }

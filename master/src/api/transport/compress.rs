@@ -18,35 +18,35 @@ use std::io::Write;
 
 /// Compresses a response if the client accepts gzip and the size and content type make it
 /// worthwhile.
-pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
-    let Some(bytes) = answer.body().size_hint().exact() else { return answer };
-    if !(GZIP_BYTES_MIN..=GZIP_BYTES_MAX).contains(&bytes) || !is_compressible(answer.headers()) {
-        return answer;
+pub(crate) async fn gzip(request: &HeaderMap, response: Reply) -> Reply {
+    let Some(bytes) = response.body().size_hint().exact() else { return response };
+    if !(GZIP_BYTES_MIN..=GZIP_BYTES_MAX).contains(&bytes) || !is_compressible(response.headers()) {
+        return response;
     }
-    let (mut parts, body) = answer.into_parts();
+    let (mut parts, body) = response.into_parts();
     parts.headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
     if !accepts_gzip(request) {
         return Reply::from_parts(parts, body);
     }
     // A body of known size is already in memory, so reading it cannot block or fail.
-    let plain = match body.collect().await {
+    let uncompressed = match body.collect().await {
         Ok(collected) => collected.to_bytes(),
         Err(error) => {
             tracing::error!(%error, "failed to read buffered response");
             return Reply::from_parts(parts, Body::empty());
         }
     };
-    let compressing = plain.clone();
-    let packed = tokio::task::spawn_blocking(move || encode(&compressing)).await;
-    let Ok(Ok(packed)) = packed else { return Reply::from_parts(parts, Body::from(plain)) };
+    let compressing = uncompressed.clone();
+    let compressed = tokio::task::spawn_blocking(move || encode(&compressing)).await;
+    let Ok(Ok(compressed)) = compressed else { return Reply::from_parts(parts, Body::from(uncompressed)) };
     parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     parts.headers.remove(CONTENT_LENGTH);
-    Reply::from_parts(parts, Body::from(packed))
+    Reply::from_parts(parts, Body::from(compressed))
 }
 
-fn encode(plain: &[u8]) -> std::io::Result<Vec<u8>> {
+fn encode(uncompressed: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(plain)?;
+    encoder.write_all(uncompressed)?;
     encoder.finish()
 }
 
@@ -66,10 +66,10 @@ fn accepts_gzip(request: &HeaderMap) -> bool {
         let mut parts = coding.split(';').map(str::trim);
         let name = parts.next().unwrap_or_default().to_ascii_lowercase();
         let weight = parts.find_map(|part| part.strip_prefix("q="));
-        let taken = weight.is_none_or(|q| q.parse::<f32>().is_ok_and(|q| q > 0.0));
+        let accepted = weight.is_none_or(|q| q.parse::<f32>().is_ok_and(|q| q > 0.0));
         match name.as_str() {
-            "gzip" | "x-gzip" => return taken,
-            "*" => any = taken,
+            "gzip" | "x-gzip" => return accepted,
+            "*" => any = accepted,
             _ => {}
         }
     }

@@ -13,26 +13,26 @@ const METHODS: &str = "GET, HEAD, OPTIONS";
 const MAX_AGE: &str = "86400";
 
 /// Adds the headers that tell a browser whether the requesting page may read the response.
-pub(crate) fn allow(allowed: &[String], request: &HeaderMap, answer: &mut HeaderMap) {
+pub(crate) fn allow(allowed: &[String], request: &HeaderMap, response: &mut HeaderMap) {
     let Some(first) = allowed.first() else { return };
     let origin = request.get(ORIGIN).and_then(|origin| origin.to_str().ok());
-    let own = origin.and_then(|o| allowed.iter().find(|a| a.eq_ignore_ascii_case(o)));
+    let matched = origin.and_then(|o| allowed.iter().find(|a| a.eq_ignore_ascii_case(o)));
     // The header holds one origin. If several are allowed, echo the request's.
-    let shown = match own {
+    let allow_origin = match matched {
         _ if allowed.iter().any(|a| a == "*") => "*",
-        Some(own) => own,
+        Some(matched) => matched,
         None => first,
     };
-    let Ok(shown) = HeaderValue::from_str(shown) else { return };
-    answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, shown);
+    let Ok(allow_origin) = HeaderValue::from_str(allow_origin) else { return };
+    response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allow_origin);
     if allowed.len() > 1 {
-        answer.append(VARY, HeaderValue::from_static("Origin"));
+        response.append(VARY, HeaderValue::from_static("Origin"));
     }
-    if let Some(asked) = request.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-        answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, asked.clone());
+    if let Some(requested) = request.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+        response.insert(ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
     }
-    answer.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
-    answer.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE));
+    response.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
+    response.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE));
 }
 
 #[cfg(test)]
@@ -51,14 +51,14 @@ mod tests {
         ];
         for (allowed, origin, want) in rows {
             let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
-            let (mut request, mut answer) = (HeaderMap::new(), HeaderMap::new());
+            let (mut request, mut response) = (HeaderMap::new(), HeaderMap::new());
             if !origin.is_empty() {
                 request.insert(ORIGIN, HeaderValue::from_str(origin).unwrap());
             }
-            allow(&allowed, &request, &mut answer);
-            let shown = answer.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|v| v.to_str().unwrap());
-            assert_eq!(shown, want, "{allowed:?} {origin}");
-            assert_eq!(answer.contains_key(VARY), allowed.len() > 1);
+            allow(&allowed, &request, &mut response);
+            let allow_origin = response.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|v| v.to_str().unwrap());
+            assert_eq!(allow_origin, want, "{allowed:?} {origin}");
+            assert_eq!(response.contains_key(VARY), allowed.len() > 1);
         }
     }
 }

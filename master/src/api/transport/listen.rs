@@ -251,11 +251,11 @@ impl Server {
                     // IPv4 and dual-stack sockets.
                     from.set_ip(from.ip().to_canonical());
                     set_socket_options(&stream);
-                    let far = !self.open_to_external
+                    let external = !self.open_to_external
                         && access::is_external(from.ip(), access::own_addresses);
                     let locals = self.locals.clone();
                     let source = async move {
-                        match (far, from.ip().is_loopback()) {
+                        match (external, from.ip().is_loopback()) {
                             (true, _) => Peer::External(from),
                             (false, true) => identify_local_peer(locals, from).await,
                             (false, false) => Peer::Tcp(from),
@@ -374,15 +374,15 @@ where
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = hung_up.cancelled() => return,
         () = shutdown.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "connection closed with an error");
     }
 }
@@ -429,8 +429,8 @@ mod tests {
     #[tokio::test]
     async fn a_port_in_use_is_reported_and_leaves_no_socket() {
         let directory = tempfile::tempdir().unwrap();
-        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = taken.local_addr().unwrap();
+        let occupied = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = occupied.local_addr().unwrap();
         let config = config(directory.path(), address);
         let error = bind(&config).await.unwrap_err();
         assert!(matches!(error, BindError::AddressInUse { address: a } if a == address));

@@ -52,10 +52,10 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     // Decoding must precede splitting, because some clients encode the slashes in an app id.
     // Malformed sequences are left unchanged.
     let path = percent_decode_str(path).decode_utf8_lossy();
-    let plain = cut(&path);
-    match is_pod_path(&plain) {
+    let parts = cut(&path);
+    match is_pod_path(&parts) {
         true => cut(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
-        false => plain,
+        false => parts,
     }
 }
 
@@ -88,11 +88,11 @@ fn match_segments<'a>(
             && match_segments(rest, &path[1..], parts, pods);
     };
     let open = |segment: &String| !pods || !segment.starts_with(POD_SUFFIX_SEPARATOR);
-    let most = path.iter().take_while(|segment| open(segment)).count();
+    let max_segments = path.iter().take_while(|segment| open(segment)).count();
     let counts = match name.as_bytes().last() {
-        Some(b'*') => 0..=most,
-        Some(b'+') => 1..=most,
-        _ => 1..=most.min(1),
+        Some(b'*') => 0..=max_segments,
+        Some(b'+') => 1..=max_segments,
+        _ => 1..=max_segments.min(1),
     };
     // Try the longest id first: an id may itself contain words like `tasks`.
     for count in counts.rev() {

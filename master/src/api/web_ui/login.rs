@@ -24,9 +24,9 @@ const LOGIN_DAYS: u64 = 30;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 fn redirect(path: &str) -> Option<Reply> {
-    let mut answer = reply::empty(StatusCode::SEE_OTHER);
-    answer.headers_mut().insert(LOCATION, HeaderValue::from_str(path).ok()?);
-    Some(answer)
+    let mut response = reply::empty(StatusCode::SEE_OTHER);
+    response.headers_mut().insert(LOCATION, HeaderValue::from_str(path).ok()?);
+    Some(response)
 }
 
 /// Returns whether a browser is requesting an HTML page of the web UI.
@@ -115,10 +115,10 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
     change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     // Never redirect to another site.
     let next = if next.starts_with("/ui/") { next } else { "/ui/" };
-    let mut answer = redirect(next).ok_or(ApiError::NoRoute)?;
+    let mut response = redirect(next).ok_or(ApiError::NoRoute)?;
     let token = String::from_utf8_lossy(token.expose()).into_owned();
-    set_session_cookie(call, &mut answer, &token, LOGIN_DAYS * DAY_MS / 1000);
-    Ok(answer)
+    set_session_cookie(call, &mut response, &token, LOGIN_DAYS * DAY_MS / 1000);
+    Ok(response)
 }
 
 /// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
@@ -126,11 +126,11 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
 pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
-    let made = match setup_code::check(&call.shared, call.peer, field("code")) {
+    let created = match setup_code::check(&call.shared, call.peer, field("code")) {
         Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
         Err(error) => Err(error),
     };
-    match made {
+    match created {
         Ok(()) => {
             setup_code::delete_code(call).await?;
             redirect("/ui/login").ok_or(ApiError::NoRoute)
@@ -155,13 +155,13 @@ pub(crate) async fn log_out(call: &RequestContext) -> Result<Reply, ApiError> {
         let change = UserChange::RemoveToken { name };
         change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     }
-    let mut answer = redirect("/ui/login").ok_or(ApiError::NoRoute)?;
-    set_session_cookie(call, &mut answer, "", 0);
-    Ok(answer)
+    let mut response = redirect("/ui/login").ok_or(ApiError::NoRoute)?;
+    set_session_cookie(call, &mut response, "", 0);
+    Ok(response)
 }
 
 /// Sets the session cookie, which scripts and other sites cannot access.
-fn set_session_cookie(call: &RequestContext, answer: &mut Reply, token: &str, seconds: u64) {
+fn set_session_cookie(call: &RequestContext, response: &mut Reply, token: &str, seconds: u64) {
     // The request may have been forwarded, so only the Origin header shows whether the browser used
     // HTTPS.
     let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
@@ -170,6 +170,6 @@ fn set_session_cookie(call: &RequestContext, answer: &mut Reply, token: &str, se
         "{SESSION_COOKIE}={token}; Path=/ui; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
     );
     if let Ok(cookie) = HeaderValue::from_str(&cookie) {
-        answer.headers_mut().insert(SET_COOKIE, cookie);
+        response.headers_mut().insert(SET_COOKIE, cookie);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn strip_api_prefix(uri: &Uri) -> Option<Uri> {
 
 /// Serves a static asset of the web UI.
 pub(crate) fn file(name: &str) -> Result<Reply, ApiError> {
-    let file = bramble_ui::FILES.iter().find(|(known, ..)| *known == name);
+    let file = bramble_ui::FILES.iter().find(|(file_name, ..)| *file_name == name);
     let (_, kind, content) = file.ok_or(ApiError::NoRoute)?;
     Ok(reply::typed(StatusCode::OK, kind, *content))
 }
@@ -46,13 +46,13 @@ pub(crate) fn file(name: &str) -> Result<Reply, ApiError> {
 fn texts(headers: &HeaderMap) -> &'static Texts {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let chosen = text(COOKIE)
-        .and_then(|all| all.split(';').find_map(|one| one.trim().strip_prefix("language=")));
+        .and_then(|all| all.split(';').find_map(|cookie| cookie.trim().strip_prefix("language=")));
     Language::from_accept_language(chosen.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default())
         .texts()
 }
 
 fn page(status: StatusCode, html: impl Into<Body>) -> Reply {
-    let mut answer = reply::typed(status, "text/html; charset=utf-8", html);
-    answer.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
-    answer
+    let mut response = reply::typed(status, "text/html; charset=utf-8", html);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    response
 }

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 /// Returns whether the client may change resources that belong to no group.
 fn can_operate_cluster(call: &RequestContext) -> bool {
-    let grade = |login: &Login| role_at(&login.permissions, "/") >= Some(Role::Operate);
-    call.principal.user().is_none_or(grade)
+    let can_operate = |login: &Login| role_at(&login.permissions, "/") >= Some(Role::Operate);
+    call.principal.user().is_none_or(can_operate)
 }
 
 pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
@@ -84,8 +84,8 @@ pub(crate) async fn backup(call: &RequestContext, body: Body) -> Result<Reply, A
     let bytes = body::read(&call.headers, body).await?;
     let form = Query::from_form(&String::from_utf8_lossy(&bytes));
     let sealed = native::seal_backup(call, form.get("passphrase").unwrap_or_default()).await?;
-    let mut answer = reply::typed(StatusCode::OK, "application/octet-stream", sealed);
+    let mut response = reply::typed(StatusCode::OK, "application/octet-stream", sealed);
     let name = HeaderValue::from_static("attachment; filename=\"bramble.backup\"");
-    answer.headers_mut().insert(CONTENT_DISPOSITION, name);
-    Ok(answer)
+    response.headers_mut().insert(CONTENT_DISPOSITION, name);
+    Ok(response)
 }

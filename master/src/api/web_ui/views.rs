@@ -75,19 +75,19 @@ pub(crate) async fn view(call: &RequestContext, path: &str) -> Result<Reply, Api
     let mut changes = store.watch();
     loop {
         changes.mark_unchanged();
-        let Some(shown) = current(call, store, &key) else {
+        let Some(rendered) = current(call, store, &key) else {
             let accept = call.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
             if !accept.is_some_and(|accept| accept.contains("text/html")) {
                 return Err(ApiError::NoRoute);
             }
-            let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
+            let user = key.user.as_ref().map(|(name, permissions)| (name.as_str(), permissions));
             let request = request(call, &key, user);
             let html = bramble_ui::frame(&bramble_ui::not_found(request.texts), request, "gone");
             return Ok(page(StatusCode::NOT_FOUND, Bytes::from(html)));
         };
-        if after != Some(shown.hash.as_str()) || Instant::now() >= until {
-            let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
-            let html = bramble_ui::frame(&shown.view, request(call, &key, user), &shown.hash);
+        if after != Some(rendered.hash.as_str()) || Instant::now() >= until {
+            let user = key.user.as_ref().map(|(name, permissions)| (name.as_str(), permissions));
+            let html = bramble_ui::frame(&rendered.view, request(call, &key, user), &rendered.hash);
             return Ok(page(StatusCode::OK, Bytes::from(html)));
         }
         tokio::select! {
@@ -134,37 +134,37 @@ fn request<'a>(
 /// Returns the current view, from the cache if it was rendered since the last change.
 fn current(call: &RequestContext, store: &Store, key: &Key) -> Option<Arc<RenderedView>> {
     let offers = *call.api().offers.watch().borrow();
-    let moment =
+    let revision =
         (*store.watch().borrow(), offers, store.now().0 / REFRESH_INTERVAL.as_millis() as u64);
     let views = &call.shared.view_cache.0;
-    let known = {
-        let same = |known: &&CacheEntry| known.revision == moment && known.key == *key;
+    let cached = {
+        let same = |cached: &&CacheEntry| cached.revision == revision && cached.key == *key;
         let views = views.lock().unwrap_or_else(PoisonError::into_inner);
-        views.iter().find(same).map(|known| known.view.clone())
+        views.iter().find(same).map(|cached| cached.view.clone())
     };
-    if known.is_some() {
-        return known;
+    if cached.is_some() {
+        return cached;
     }
     let view = store.read(|state| render(call, key, state))?;
     let hash = hash(&view);
-    let shown = Arc::new(RenderedView { view, hash });
+    let rendered = Arc::new(RenderedView { view, hash });
     let mut views = views.lock().unwrap_or_else(PoisonError::into_inner);
-    views.retain(|known| known.key != *key);
+    views.retain(|cached| cached.key != *key);
     if views.len() >= VIEWS_MAX {
         views.remove(0);
     }
-    views.push(CacheEntry { key: key.clone(), revision: moment, view: shown.clone() });
-    Some(shown)
+    views.push(CacheEntry { key: key.clone(), revision, view: rendered.clone() });
+    Some(rendered)
 }
 
 fn render(call: &RequestContext, key: &Key, state: &State) -> Option<View> {
-    let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
-    let part = user.filter(|(_, rights)| !rights.contains_key(&GroupId::root()));
-    let part = part.map(|(name, rights)| state.filtered_for_user(name, rights));
+    let user = key.user.as_ref().map(|(name, permissions)| (name.as_str(), permissions));
+    let part = user.filter(|(_, permissions)| !permissions.contains_key(&GroupId::root()));
+    let part = part.map(|(name, permissions)| state.filtered_for_user(name, permissions));
     let offers = call.api().offers.current();
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
-    let seen = ClusterSnapshot {
+    let snapshot = ClusterSnapshot {
         state: part.as_ref().unwrap_or(state),
         unfiltered: state,
         leader: call.shared.is_leader().then_some(&call.shared.api.node_id),
@@ -172,7 +172,7 @@ fn render(call: &RequestContext, key: &Key, state: &State) -> Option<View> {
         vitals: &vitals,
         now: call.shared.api.store.now(),
     };
-    bramble_ui::view(seen, request(call, key, user))
+    bramble_ui::view(snapshot, request(call, key, user))
 }
 
 fn hash(view: &View) -> String {

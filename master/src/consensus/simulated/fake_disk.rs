@@ -78,11 +78,11 @@ impl FakeDisk {
             }
             content.synced + content.unsynced.len()
         };
-        let platter = self.clone();
+        let disk = self.clone();
         let pause = Duration::from_millis(rand::rng().random_range(0..=SYNC_MS_MAX));
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
-            platter.content().sync(upto);
+            disk.content().sync(upto);
             done();
         });
     }
@@ -96,10 +96,10 @@ impl FakeDisk {
         Some((leader.term, leader.node_id))
     }
 
-    /// Simulates power loss. Only the first `kept` unsynced batches survive.
-    pub fn crash(&self, kept: usize) {
+    /// Simulates power loss. Only the first `surviving` unsynced batches survive.
+    pub fn crash(&self, surviving: usize) {
         let mut content = self.content();
-        let upto = content.synced + kept.min(content.unsynced.len());
+        let upto = content.synced + surviving.min(content.unsynced.len());
         content.sync(upto);
         content.unsynced.clear();
         content.now = content.durable.clone();

@@ -26,8 +26,8 @@ thread_local! {
 }
 
 /// Makes the voter in `dir` (see [`super::ConsensusConfig`]) store its log on the given fake disk.
-pub fn register(dir: &Path, platter: Arc<FakeDisk>) {
-    PLATTERS.with_borrow_mut(|platters| platters.insert(dir.join("log"), platter));
+pub fn register(dir: &Path, disk: Arc<FakeDisk>) {
+    PLATTERS.with_borrow_mut(|platters| platters.insert(dir.join("log"), disk));
 }
 
 pub(super) fn fake_disk(log_dir: &Path) -> Option<Arc<FakeDisk>> {
@@ -36,7 +36,7 @@ pub(super) fn fake_disk(log_dir: &Path) -> Option<Arc<FakeDisk>> {
 
 /// Returns whether the fake disk of the voter in `dir` is full.
 pub(super) fn is_full(dir: &Path) -> bool {
-    fake_disk(&dir.join("log")).is_some_and(|platter| platter.is_full())
+    fake_disk(&dir.join("log")).is_some_and(|disk| disk.is_full())
 }
 
 /// Returns whether this thread runs a simulation, in which case no work may run on other threads.

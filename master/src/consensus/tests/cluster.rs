@@ -158,8 +158,8 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     mesh.set(n, None);
     assert!(!leader.consensus.prove().await, "nobody says so");
     let error = propose(&leader.consensus, put("alone", 1)).await.expect_err("no quorum");
-    let told = matches!(error, ProposeError::Unavailable(_) | ProposeError::NotLeader);
-    assert!(told, "{error}");
+    let is_expected = matches!(error, ProposeError::Unavailable(_) | ProposeError::NotLeader);
+    assert!(is_expected, "{error}");
     assert_eq!(names(&leader.store), ["together"]);
 
     mesh.set(n, Some(other.consensus.clone()));

@@ -79,8 +79,8 @@ pub async fn propose(voter: &Consensus, command: Command) -> Result<Committed, P
 pub async fn until(voter: &Consensus, what: &str, ready: impl FnMut(&types::Metrics) -> bool) {
     let mut metrics = voter.engine_raft().metrics();
     let ready = metrics.wait_for(ready);
-    let seen = tokio::time::timeout(TEST_STEP_TIMEOUT, ready).await;
-    seen.unwrap_or_else(|_| panic!("{what}")).expect("raft runs");
+    let result = tokio::time::timeout(TEST_STEP_TIMEOUT, ready).await;
+    result.unwrap_or_else(|_| panic!("{what}")).expect("raft runs");
 }
 
 /// Copy a directory as it would be after a crash: without a shutdown, with the present content of

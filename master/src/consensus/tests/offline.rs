@@ -80,8 +80,8 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
         last = propose(leader, command).await.expect("commits").index;
     }
     for (n, voter) in voters.iter().enumerate() {
-        let known = |m: &types::Metrics| m.last_applied.is_some_and(|id| id.index >= last);
-        until(voter, &format!("{n} knows all"), known).await;
+        let caught_up = |m: &types::Metrics| m.last_applied.is_some_and(|id| id.index >= last);
+        until(voter, &format!("{n} knows all"), caught_up).await;
     }
     for (n, voter) in (1..).zip(&voters) {
         mesh.set(n, None);
@@ -104,8 +104,8 @@ async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
     assert_eq!(nodes, [node_id(2), NodeId::new("an agent")]);
-    let away: Vec<AgentId> = store.read(|state| state.away.keys().cloned().collect());
-    assert_eq!(away, [node_id(1).agent(), node_id(3).agent()]);
+    let unreachable: Vec<AgentId> = store.read(|state| state.away.keys().cloned().collect());
+    assert_eq!(unreachable, [node_id(1).agent(), node_id(3).agent()]);
     let after = propose(&voter, put("later", 1)).await.expect("commits");
     assert!(after.index > last + 1_000_000, "agents would refuse {}", after.index);
     voter.shutdown().await;
@@ -179,8 +179,8 @@ async fn recovery_rejects_unsuitable_directories() {
     voter.shutdown().await;
     let other = recover(&config(dir.path(), 2), Time(0)).await.expect_err("another's log");
     assert!(matches!(other, ConsensusError::NotAMaster(_)), "{other}");
-    let alone = recover(&config(dir.path(), 1), Time(0)).await.expect_err("alone");
-    assert!(matches!(alone, ConsensusError::AlreadyOnlyMaster), "{alone}");
+    let only_master = recover(&config(dir.path(), 1), Time(0)).await.expect_err("alone");
+    assert!(matches!(only_master, ConsensusError::AlreadyOnlyMaster), "{only_master}");
 }
 
 #[tokio::test]
@@ -193,17 +193,17 @@ async fn an_image_is_restored_as_another_voter() {
         propose(&old, command).await.expect("commits");
     }
     let image = old.export_snapshot().expect("an image");
-    let mut seen = 0;
+    let mut last_index = 0;
     for n in 0..20 {
-        seen = propose(&old, put(&format!("lost-{n}"), 1)).await.expect("commits").index;
+        last_index = propose(&old, put(&format!("lost-{n}"), 1)).await.expect("commits").index;
     }
     old.shutdown().await;
 
     // Restore the same image twice. The second restore starts after all entries of the first.
-    for (life, name) in [(1, "first"), (2, "second")] {
+    for (incarnation, name) in [(1, "first"), (2, "second")] {
         let at = dir.path().join(name);
         let image = StateSnapshot::decode(&image).expect("decodes");
-        let clock = Time(life * HALF_A_DAY_MS + 1_700_000_000_000);
+        let clock = Time(incarnation * HALF_A_DAY_MS + 1_700_000_000_000);
         let enter = |state: &mut State| {
             state.nodes.insert(node_id(7), master(7));
         };
@@ -217,8 +217,8 @@ async fn an_image_is_restored_as_another_voter() {
         assert!(store.read(|state| state.away.contains_key(&node_id(1).agent())));
         for n in 0..20 {
             let index = propose(&voter, put(&format!("{n}"), 1)).await.expect("commits").index;
-            assert!(index > seen, "{index} is not after {seen}");
-            seen = index;
+            assert!(index > last_index, "{index} is not after {last_index}");
+            last_index = index;
         }
         voter.shutdown().await;
         let image = StateSnapshot::decode(&empty_image()).expect("decodes");

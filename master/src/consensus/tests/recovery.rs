@@ -78,8 +78,8 @@ async fn a_torn_tail_costs_only_what_was_torn() {
             use std::os::unix::fs::FileExt;
             file.write_all_at(&[0xa5; 200], cut - 200.min(cut - lengths[3])).expect("writes");
         }
-        let whole = cut - if *garbage { 200.min(cut - lengths[3]) } else { 0 };
-        let certain = lengths.iter().filter(|l| **l <= whole).count();
+        let intact = cut - if *garbage { 200.min(cut - lengths[3]) } else { 0 };
+        let certain = lengths.iter().filter(|l| **l <= intact).count();
         let (crashed, store) = single(config(&copy, 1)).await;
         let found = names(&store);
         assert!(found.len() >= certain, "cut at {cut}: {} of {certain}", found.len());
@@ -116,8 +116,8 @@ async fn with_snapshots(dir: &Path) -> Vec<String> {
         let committed = propose(&voter, put(&format!("{n:03}"), 20)).await.expect("commits");
         // Wait after every 60 entries, so that each snapshot is different.
         if n % 60 == 59 {
-            let least = committed.index - 55;
-            until(&voter, "a snapshot", |m| m.snapshot.is_some_and(|s| s.index > least)).await;
+            let min_index = committed.index - 55;
+            until(&voter, "a snapshot", |m| m.snapshot.is_some_and(|s| s.index > min_index)).await;
         }
     }
     until(&voter, "a purged log", |m| m.purged.is_some_and(|p| p.index > 50)).await;

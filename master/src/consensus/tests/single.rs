@@ -18,8 +18,8 @@ async fn a_bootstrapped_voter_leads_and_commits() {
     let published = events.recv().await.expect("published");
     assert_eq!((published.index, published.events), (first.index, first.events));
 
-    let refused = Command::RotateToken { join_secret_sha256: String::new(), sealed: None };
-    let error = propose(&voter, refused).await.expect_err("refused");
+    let invalid = Command::RotateToken { join_secret_sha256: String::new(), sealed: None };
+    let error = propose(&voter, invalid).await.expect_err("refused");
     assert!(matches!(error, ProposeError::Rejected(Rejection::AlreadyFounded)), "{error}");
     assert_eq!(store.read(|state| state.applied_index), first.index + 1);
     assert_eq!(names(&store), ["a"]);
@@ -54,7 +54,7 @@ async fn a_voter_that_steps_down_is_reelected_in_a_later_term() {
     for name in ["b", "c"] {
         let before = leadership.borrow_and_update().term;
         voter.step_down().await.expect("steps down");
-        let anew = leadership.wait_for(|seen| seen.is_leader && seen.term > before);
+        let anew = leadership.wait_for(|current| current.is_leader && current.term > before);
         tokio::time::timeout(TEST_STEP_TIMEOUT, anew).await.expect("in time").expect("raft runs");
         propose(&voter, put(name, 1)).await.expect("commits");
     }

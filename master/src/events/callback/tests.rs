@@ -49,8 +49,8 @@ async fn take(listener: &TcpListener, status: &str) -> (String, String) {
             break (head.to_string(), body.to_string());
         }
     };
-    let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+    stream.write_all(response.as_bytes()).await.unwrap();
     (head, body)
 }
 

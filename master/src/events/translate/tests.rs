@@ -87,9 +87,9 @@ fn check() -> HealthCheck {
 }
 
 /// The type and one characteristic field of each event.
-fn short(told: &[TranslatedEvents]) -> Vec<String> {
-    let line = |told: &TranslatedEvents| {
-        let json: Value = serde_json::to_value(&told.body).unwrap();
+fn short(events: &[TranslatedEvents]) -> Vec<String> {
+    let line = |events: &TranslatedEvents| {
+        let json: Value = serde_json::to_value(&events.body).unwrap();
         let fields = [
             "taskStatus",
             "condition",
@@ -108,9 +108,9 @@ fn short(told: &[TranslatedEvents]) -> Vec<String> {
             Some(value) => value.to_string(),
             None => String::new(),
         };
-        format!("{} {}", told.body.event_type(), text.trim_matches('"'))
+        format!("{} {}", events.body.event_type(), text.trim_matches('"'))
     };
-    told.iter().map(line).collect()
+    events.iter().map(line).collect()
 }
 
 #[test]
@@ -324,24 +324,24 @@ fn state_changes_translate_to_marathon_events() {
 fn task_events_contain_all_known_fields() {
     let event =
         changed((TaskState::Staging, None), (TaskState::Running, None), Goal::Running, vec![]);
-    let told = translate(vec![event]);
-    let status = serde_json::to_string(&told[0].body).unwrap();
+    let events = translate(vec![event]);
+    let status = serde_json::to_string(&events[0].body).unwrap();
     assert_eq!(
         status,
         r#"{"slaveId":"g","taskId":"a_b.instance-1._app.1","taskStatus":"TASK_RUNNING","message":"m","appId":"/a/b","host":"h","ipAddresses":[{"ipAddress":"172.20.0.2","protocol":"IPv4"}],"ports":[31000],"version":"1970-01-01T00:00:00.002Z"}"#
     );
-    let instance = serde_json::to_string(&told[1].body).unwrap();
+    let instance = serde_json::to_string(&events[1].body).unwrap();
     assert_eq!(
         instance,
         r#"{"instanceId":"a_b.instance-1","condition":"Running","runSpecId":"/a/b","agentId":"g","host":"h","runSpecVersion":"1970-01-01T00:00:00.002Z"}"#
     );
-    let ended = Event::UnknownTaskEnded {
+    let exited = Event::UnknownTaskEnded {
         task_id: TaskId::new("a_b.instance-1._app.1"),
         state: TaskState::Killed,
     };
-    let told = translate(vec![ended]);
+    let events = translate(vec![exited]);
     assert_eq!(
-        serde_json::to_string(&told[0].body).unwrap(),
+        serde_json::to_string(&events[0].body).unwrap(),
         r#"{"instanceId":"a_b.instance-1","runSpecId":"/a/b","condition":"Killed"}"#
     );
 }
@@ -361,20 +361,20 @@ fn a_post_comes_first_with_the_app_as_stored() {
             force: false,
         }),
     };
-    let told = translate(vec![post("/g/a"), started(deployment(&["/g/a"], 1, 0))]);
+    let events = translate(vec![post("/g/a"), started(deployment(&["/g/a"], 1, 0))]);
     assert_eq!(
-        short(&told),
+        short(&events),
         ["api_post_event /v2/apps", "group_change_success /g", "deployment_info StartApplication"]
     );
-    let json = serde_json::to_value(&told[0].body).unwrap();
+    let json = serde_json::to_value(&events[0].body).unwrap();
     assert_eq!(json["clientIp"], "10.0.0.1");
     assert_eq!(json["appDefinition"]["version"], "1970-01-01T00:00:00.001Z");
-    assert!(told[2].deployment.is_some());
+    assert!(events[2].deployment.is_some());
     // A request that changes nothing touches no app, but it was still sent.
     let mut empty = deployment(&["/x"], 0, 0);
     Arc::make_mut(&mut empty).target = Group::default();
-    let told = translate(vec![post("/g/h/a"), started(empty)]);
-    assert_eq!(short(&told), ["api_post_event /v2/apps", "group_change_success /g/h"]);
+    let events = translate(vec![post("/g/h/a"), started(empty)]);
+    assert_eq!(short(&events), ["api_post_event /v2/apps", "group_change_success /g/h"]);
 }
 
 #[test]

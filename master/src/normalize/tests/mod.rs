@@ -56,7 +56,7 @@ fn apps_of(value: &Value, group: &str) -> Vec<(String, Value)> {
 
 #[test]
 fn samples_are_valid_and_survive_a_round_trip() {
-    let mut seen = 0;
+    let mut count = 0;
     for (name, text) in fixtures("samples") {
         let sample: Value = serde_json::from_str(&text).unwrap();
         if name == "raml-app-full" {
@@ -72,10 +72,10 @@ fn samples_are_valid_and_survive_a_round_trip() {
             assert_eq!(create(&written).unwrap(), app, "{name}: {written}");
             assert_eq!(change(&app, &json!({})).unwrap().config(), app.config(), "{name}");
             assert_eq!(change(&app, &written_back(&written)).unwrap().config(), app.config());
-            seen += 1;
+            count += 1;
         }
     }
-    assert_eq!(seen, 26);
+    assert_eq!(count, 26);
 }
 
 /// Removes the fields that the server sets, as a client does in a read-modify-write cycle.
@@ -118,22 +118,22 @@ fn old_and_new_forms_mean_the_same() {
 
 #[test]
 fn classic_requests_get_the_old_form_byte_for_byte() {
-    let mut seen = 0;
+    let mut count = 0;
     for (name, text) in fixtures("classic") {
         let request: Value = serde_json::from_str(&text).unwrap();
         assert!(is_classic(&request), "{name}");
         let app = create(&request).unwrap_or_else(|e| panic!("{name}: {e:?}"));
         // One definition uses an unsupported option, which must be rejected in every form.
-        let refused = validate::validate(&app);
-        let unknown = refused.iter().all(|found| found.message.contains("\"volumes-from\""));
-        assert!(unknown && refused.len() <= 1, "{name}: {refused:?}");
+        let errors = validate::validate(&app);
+        let unknown = errors.iter().all(|found| found.message.contains("\"volumes-from\""));
+        assert!(unknown && errors.len() <= 1, "{name}: {errors:?}");
         let folder =
             PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/normalize/fixtures/classic");
         let reply = std::fs::read_to_string(folder.join(format!("{name}.reply"))).unwrap();
         assert_eq!(classic(&app, &request), reply, "{name}");
-        seen += 1;
+        count += 1;
     }
-    assert_eq!(seen, 21);
+    assert_eq!(count, 21);
 }
 
 #[test]

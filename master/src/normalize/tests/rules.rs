@@ -213,9 +213,9 @@ fn updates_merge_what_is_given() {
         "labels": null, "acceptedResourceRoles": null, "taskKillGracePeriodSeconds": null}),
     );
     assert_eq!(nothing.unwrap().config(), base.config());
-    let words = change(&base, &json!({"cmd": null, "args": ["sleep", "1"]})).unwrap();
-    assert_eq!((words.cmd.as_ref(), words.args.as_ref().map(Vec::len)), (None, Some(2)));
-    let line = change(&words, &json!({"cmd": "sleep 2"})).unwrap();
+    let with_args = change(&base, &json!({"cmd": null, "args": ["sleep", "1"]})).unwrap();
+    assert_eq!((with_args.cmd.as_ref(), with_args.args.as_ref().map(Vec::len)), (None, Some(2)));
+    let line = change(&with_args, &json!({"cmd": "sleep 2"})).unwrap();
     assert_eq!((line.cmd.as_deref(), line.args.as_ref()), (Some("sleep 2"), None));
     let bridged = change(
         &base,

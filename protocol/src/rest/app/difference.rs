@@ -67,11 +67,11 @@ mod tests {
             app.cmd = Some(command);
             app
         };
-        let (one, two) = (app(1, "a", "x".into()), app(3, "b", "y".repeat(99)));
+        let (first, two) = (app(1, "a", "x".into()), app(3, "b", "y".repeat(99)));
         assert_eq!(
-            differences(&one, &two),
+            differences(&first, &two),
             ["cmd", "instances: 1 -> 3", "labels.tag: \"a\" -> \"b\""]
         );
-        assert!(differences(&one, &one).is_empty());
+        assert!(differences(&first, &first).is_empty());
     }
 }

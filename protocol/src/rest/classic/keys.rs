@@ -98,10 +98,10 @@ fn fits(value: &Value, shape: &Shape) -> bool {
         (Plain, value) => !value.is_object() && !value.is_array(),
         (Names, Value::Object(map)) => map.values().all(|v| fits(v, &Plain)),
         (Object(keys), Value::Object(map)) => map.iter().all(|(key, value)| {
-            keys.iter().any(|(known, shape)| known == key && fits(value, shape))
+            keys.iter().any(|(name, shape)| name == key && fits(value, shape))
         }),
         (List(item), Value::Array(items)) => items.iter().all(|v| fits(v, item)),
-        (Either(one, other), value) => fits(value, one) || fits(value, other),
+        (Either(first, other), value) => fits(value, first) || fits(value, other),
         _ => false,
     }
 }

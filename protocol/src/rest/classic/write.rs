@@ -177,9 +177,9 @@ fn list(value: Option<&Value>, item: impl Fn(&Value) -> String) -> String {
 /// Serializes a list without duplicates.
 fn set(value: Option<&Value>, item: impl Fn(&Value) -> String) -> String {
     let mut items: Vec<String> = Vec::new();
-    for one in value.and_then(Value::as_array).into_iter().flatten().map(item) {
-        if !items.contains(&one) {
-            items.push(one);
+    for element in value.and_then(Value::as_array).into_iter().flatten().map(item) {
+        if !items.contains(&element) {
+            items.push(element);
         }
     }
     format!("[{}]", items.join(","))

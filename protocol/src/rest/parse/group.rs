@@ -58,10 +58,10 @@ mod tests {
         assert_eq!(groups[0].apps, Field::Given(Vec::new()));
         assert_eq!(groups[1].apps, Field::Absent);
         assert!(!update.has_only_exclusive_key());
-        for alone in
+        for exclusive in
             [json!({"scaleBy": 1.5}), json!({"id": "/g", "version": "2016-01-02T03:04:05.678Z"})]
         {
-            assert!(group_update(&alone).unwrap().has_only_exclusive_key(), "{alone}");
+            assert!(group_update(&exclusive).unwrap().has_only_exclusive_key(), "{exclusive}");
         }
         let scale = group_update(&json!({"scaleBy": 1.5})).unwrap();
         assert_eq!(scale.scale_by_ppm, Field::Given(1_500_000));

@@ -139,13 +139,13 @@ pub(super) fn one_of<T: Copy>(
     errors: &mut Errors,
     path: &str,
     value: &Value,
-    words: &[(&str, T)],
+    choices: &[(&str, T)],
 ) -> Option<T> {
     let text = text(errors, path, value)?;
-    if let Some((_, meaning)) = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(&text)) {
+    if let Some((_, meaning)) = choices.iter().find(|(keyword, _)| keyword.eq_ignore_ascii_case(&text)) {
         return Some(*meaning);
     }
-    let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+    let all: Vec<&str> = choices.iter().map(|(keyword, _)| *keyword).collect();
     let fix = format!("must be one of: {}", all.join(", "));
     errors.add(path, "error.unknown.enum.literal", Some(fix))
 }

@@ -190,7 +190,7 @@ pub(super) fn resources(resources: &Resources) -> ResourcesJson {
 fn command(command: &PodCommand) -> CommandJson {
     match command {
         PodCommand::Shell(line) => CommandJson::Shell(line.clone()),
-        PodCommand::Argv(words) => CommandJson::Argv(words.clone()),
+        PodCommand::Argv(args) => CommandJson::Argv(args.clone()),
     }
 }
 

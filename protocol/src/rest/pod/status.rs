@@ -139,12 +139,12 @@ pub struct TerminatedInstanceJson {
     pub containers: [(); 0],
 }
 
-fn ended(end: &TaskExit) -> TerminatedInstanceJson {
+fn ended(exit: &TaskExit) -> TerminatedInstanceJson {
     TerminatedInstanceJson {
-        instance_id: end.task_id.instance().map_or_else(|| end.task_id.0.clone(), |id| id.0),
-        started_at: timestamp::format(end.started_at.unwrap_or(end.at)),
-        terminated_at: timestamp::format(end.at),
-        message: end.message.clone(),
+        instance_id: exit.task_id.instance().map_or_else(|| exit.task_id.0.clone(), |id| id.0),
+        started_at: timestamp::format(exit.started_at.unwrap_or(exit.at)),
+        terminated_at: timestamp::format(exit.at),
+        message: exit.message.clone(),
         containers: [],
     }
 }
@@ -156,30 +156,30 @@ pub fn pod_status(
     app: &App,
     removed: bool,
     message: Option<&str>,
-    ends: &[TaskExit],
+    exits: &[TaskExit],
 ) -> Option<PodStatusJson> {
     let spec = pod(app)?;
-    let own: Vec<&Instance> = state.instances_of(&app.id).collect();
-    let stable = own.iter().filter(|i| {
+    let instances: Vec<&Instance> = state.instances_of(&app.id).collect();
+    let stable = instances.iter().filter(|i| {
         let defined = state.app_of(i).unwrap_or(app);
         i.pod_state(state, defined) == PodInstanceState::Stable
     });
-    let standing = match usize::try_from(app.instances) {
+    let status = match usize::try_from(app.instances) {
         _ if removed => PodStatus::Terminal,
-        Ok(wanted) if stable.count() >= wanted => PodStatus::Stable,
+        Ok(desired) if stable.count() >= desired => PodStatus::Stable,
         _ => PodStatus::Degraded,
     };
-    let since = own.iter().map(|i| i.pod_state_since()).fold(app.version, Time::max);
-    let changed = own.iter().map(|i| changed(i)).fold(since, Time::max);
-    let message = message.filter(|text| !text.is_empty() && standing == PodStatus::Degraded);
+    let since = instances.iter().map(|i| i.pod_state_since()).fold(app.version, Time::max);
+    let changed = instances.iter().map(|i| changed(i)).fold(since, Time::max);
+    let message = message.filter(|text| !text.is_empty() && status == PodStatus::Degraded);
     Some(PodStatusJson {
         id: app.id.0.clone(),
         spec,
-        status: standing.as_str(),
+        status: status.as_str(),
         status_since: timestamp::format(since),
         message: message.map(str::to_string),
-        instances: own.iter().filter_map(|i| instance_status(state, app, i)).collect(),
-        termination_history: ends.iter().map(ended).collect(),
+        instances: instances.iter().filter_map(|i| instance_status(state, app, i)).collect(),
+        termination_history: exits.iter().map(ended).collect(),
         last_updated: timestamp::format(changed),
         last_changed: timestamp::format(changed),
     })
@@ -231,22 +231,22 @@ fn networks(app: &App, task: &Task) -> Vec<NetworkStatusJson> {
 }
 
 fn containers(pod: &Pod, task: &Task) -> Vec<ContainerStatusJson> {
-    let known = |name: &str| task.containers.iter().find(|c| c.status.name == name);
-    let both = pod.containers.iter().filter_map(|c| Some((c, known(&c.name)?)));
-    both.map(|(defined, known)| container(pod, task, defined, known)).collect()
+    let observed = |name: &str| task.containers.iter().find(|c| c.status.name == name);
+    let both = pod.containers.iter().filter_map(|c| Some((c, observed(&c.name)?)));
+    both.map(|(defined, observed)| container(pod, task, defined, observed)).collect()
 }
 
 fn container(
     pod: &Pod,
     task: &Task,
     defined: &PodContainer,
-    known: &TaskContainer,
+    observed: &TaskContainer,
 ) -> ContainerStatusJson {
-    let status = &known.status;
-    let changed = timestamp::format(known.changed);
+    let status = &observed.status;
+    let changed = timestamp::format(observed.changed);
     let message = Some(status.message.clone()).filter(|text| !text.is_empty());
-    let own = pod.allocated(&task.ports).filter(|(c, ..)| c.name == defined.name);
-    let endpoints = own.map(|(_, endpoint, host_port)| EndpointStatusJson {
+    let allocated = pod.allocated(&task.ports).filter(|(c, ..)| c.name == defined.name);
+    let endpoints = allocated.map(|(_, endpoint, host_port)| EndpointStatusJson {
         name: endpoint.name.clone(),
         allocated_host_port: host_port,
         healthy: status.healthy.filter(|_| probes_endpoint(defined, &endpoint.name)),
@@ -254,7 +254,7 @@ fn container(
     ContainerStatusJson {
         name: defined.name.clone(),
         status: status.state.as_str(),
-        status_since: timestamp::format(known.since),
+        status_since: timestamp::format(observed.since),
         conditions: conditions(defined, status.healthy, &changed),
         // The cluster generates all task IDs, so a container ID can always be derived from them.
         container_id: task.id.of_container(&defined.name).map(|id| id.0).unwrap_or_default(),
@@ -367,7 +367,7 @@ pub fn condition(state: TaskState) -> String {
         TaskState::Lost => "TASK_GONE",
         other => other.as_str(),
     };
-    let word = name.trim_start_matches("TASK_").to_ascii_lowercase();
-    let (first, rest) = word.split_at(1);
+    let lowercase = name.trim_start_matches("TASK_").to_ascii_lowercase();
+    let (first, rest) = lowercase.split_at(1);
     first.to_ascii_uppercase() + rest
 }

@@ -13,13 +13,13 @@ impl Invariant for Acknowledged {
         "no acknowledged write is lost"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        let writes = &sight.world.client.acknowledged;
-        for (place, master) in sight.world.masters.iter().enumerate() {
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        let writes = &view.world.client.acknowledged;
+        for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(inside) = master.running() else { continue };
-            let seen = inside.consensus.leadership().borrow().clone();
-            let now = (sight.world.nodes[place].incarnation, seen.term, writes.len());
-            if !seen.is_leader || self.0.get(&place) == Some(&now) {
+            let leadership = inside.consensus.leadership().borrow().clone();
+            let now = (view.world.nodes[node_index].incarnation, leadership.term, writes.len());
+            if !leadership.is_leader || self.0.get(&node_index) == Some(&now) {
                 continue;
             }
             let lost = inside.store.read(|state| {
@@ -28,34 +28,34 @@ impl Invariant for Acknowledged {
                 lost.next().cloned()
             });
             if let Some(write) = lost {
-                return Err(format!("master {place} leads term {} without {write:?}", seen.term));
+                return Err(format!("master {node_index} leads term {} without {write:?}", leadership.term));
             }
-            self.0.insert(place, now);
+            self.0.insert(node_index, now);
         }
         Ok(())
     }
 
-    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
-        let client = &sight.world.client;
-        for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { return Err(format!("{place} is down")) };
-            let leads = inside.consensus.is_leader();
+    fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
+        let client = &view.world.client;
+        for (node_index, master) in view.world.masters.iter().enumerate() {
+            let Some(inside) = master.running() else { return Err(format!("{node_index} is down")) };
+            let is_leader = inside.consensus.is_leader();
             inside.store.read(|state| {
                 // A follower may not have received the last entries yet.
-                if state.applied_index < client.last_index && !leads {
+                if state.applied_index < client.last_index && !is_leader {
                     return Ok(());
                 }
                 for write in &client.acknowledged {
                     if !state.nodes.contains_key(&write.marker) {
-                        return Err(format!("master {place} is missing {write:?}"));
+                        return Err(format!("master {node_index} is missing {write:?}"));
                     }
                 }
-                for (id, known) in &client.apps {
-                    let ExpectedApp::Confirmed(wanted) = known else { continue };
+                for (id, expected) in &client.apps {
+                    let ExpectedApp::Confirmed(desired) = expected else { continue };
                     let app = state.apps.get(id).map(|record| &record.app);
                     let found = app.map(|app| (app.instances, app.cmd.clone()));
-                    if found != *wanted {
-                        return Err(format!("{id} is {found:?} on master {place}, not {wanted:?}"));
+                    if found != *desired {
+                        return Err(format!("{id} is {found:?} on master {node_index}, not {desired:?}"));
                     }
                 }
                 Ok(())

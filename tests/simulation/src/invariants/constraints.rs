@@ -13,15 +13,15 @@ impl Invariant for Constraints {
         "constraints hold"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        self.0.check_changed(sight, hold)
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        self.0.check_changed(view, hold)
     }
 }
 
 /// Only tasks with the same configuration of an app are compared, as in Marathon: a task and its
 /// replacement may run on the same agent.
 fn hold(state: &State) -> Result<(), String> {
-    let mut taken = BTreeSet::new();
+    let mut occupied = BTreeSet::new();
     for instance in state.instances.values() {
         let Some(task) = instance.task.as_ref().filter(|task| !task.state.is_terminal()) else {
             continue;
@@ -29,7 +29,7 @@ fn hold(state: &State) -> Result<(), String> {
         match Kind::of(instance.app_id.as_str()) {
             Some(Kind::Spread) => {
                 let app = state.assigned_app(instance).map(|app| app.last_config_change);
-                if !taken.insert((&instance.app_id, app, &task.agent_id)) {
+                if !occupied.insert((&instance.app_id, app, &task.agent_id)) {
                     return Err(format!("{} is twice on {}", instance.app_id, task.agent_id));
                 }
             }

@@ -9,12 +9,12 @@ use bramble_core::model::{Goal, State, TaskState};
 const LAG_MAX: u64 = 10;
 
 /// Describes the first thing that has not converged, if any.
-pub fn not_converged(sight: &WorldView) -> Option<String> {
+pub fn not_converged(view: &WorldView) -> Option<String> {
     let mut insides = Vec::new();
-    for (place, master) in sight.world.masters.iter().enumerate() {
+    for (node_index, master) in view.world.masters.iter().enumerate() {
         match master.running() {
             Some(inside) => insides.push(inside),
-            None => return Some(format!("master {place} is down")),
+            None => return Some(format!("master {node_index} is down")),
         }
     }
     let leaders = insides.iter().filter(|inside| inside.consensus.is_leader()).count();
@@ -22,16 +22,16 @@ pub fn not_converged(sight: &WorldView) -> Option<String> {
         return Some(format!("{leaders} leaders"));
     }
     insides[0].store.read(|state| {
-        for (place, inside) in insides.iter().enumerate().skip(1) {
+        for (node_index, inside) in insides.iter().enumerate().skip(1) {
             let differ = inside.store.read(|other| {
                 let lag = other.applied_index.abs_diff(state.applied_index);
                 lag > LAG_MAX || lag == 0 && other != state
             });
             if differ {
-                return Some(format!("masters 0 and {place} have different states"));
+                return Some(format!("masters 0 and {node_index} have different states"));
             }
         }
-        apps(state).or_else(|| agents(sight, state))
+        apps(state).or_else(|| agents(view, state))
     })
 }
 
@@ -54,28 +54,28 @@ fn apps(state: &State) -> Option<String> {
                 && instance.task.as_ref().is_some_and(|t| t.state == TaskState::Running)
         });
         let (running, all) = (running.count(), state.instances_of(id).count());
-        let wanted = record.app.instances as usize;
-        if running != wanted || all != wanted {
-            return Some(format!("{id}: {running}/{wanted} running, {all} total"));
+        let desired = record.app.instances as usize;
+        if running != desired || all != desired {
+            return Some(format!("{id}: {running}/{desired} running, {all} total"));
         }
     }
     None
 }
 
-fn agents(sight: &WorldView, state: &State) -> Option<String> {
-    for node in &sight.world.agents {
+fn agents(view: &WorldView, state: &State) -> Option<String> {
+    for node in &view.world.agents {
         let name = &node.record.name;
         let Some(reconciling) = node.reconciling() else { return Some(format!("{name} is down")) };
-        let living = node.machine.running_containers();
+        let running = node.machine.running_containers();
         let failing = |app: &str| Kind::of(app) == Some(Kind::Failing);
-        for (id, process) in &living {
-            let known = state.tasks_on(&node.record.id).any(|(_, task)| task.id == *id);
-            if !known && !failing(&process.app_id) {
+        for (id, process) in &running {
+            let is_tracked = state.tasks_on(&node.record.id).any(|(_, task)| task.id == *id);
+            if !is_tracked && !failing(&process.app_id) {
                 return Some(format!("{name} runs {id}, which is not assigned to it"));
             }
         }
         for (instance, task) in state.tasks_on(&node.record.id) {
-            if !living.contains_key(&task.id) && !failing(instance.app_id.as_str()) {
+            if !running.contains_key(&task.id) && !failing(instance.app_id.as_str()) {
                 return Some(format!("{name} does not run {}", task.id));
             }
         }

@@ -23,12 +23,12 @@ pub struct LogMatching {
 }
 
 impl LogMatching {
-    fn committed(&mut self, sight: &WorldView) -> Result<(), String> {
-        for (place, master) in sight.world.masters.iter().enumerate() {
+    fn committed(&mut self, view: &WorldView) -> Result<(), String> {
+        for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(inside) = master.running() else { continue };
             let applied = inside.store.read(|state| state.applied_index);
-            let life = sight.world.nodes[place].incarnation;
-            let from = self.checked_index.entry((place, life)).or_default();
+            let incarnation = view.world.nodes[node_index].incarnation;
+            let from = self.checked_index.entry((node_index, incarnation)).or_default();
             if *from >= applied {
                 continue;
             }
@@ -36,11 +36,11 @@ impl LogMatching {
                 if index > applied {
                     break;
                 }
-                let here = digest(&bytes);
-                let first = *self.committed.entry(index).or_insert(here);
-                if first != here {
+                let entry_digest = digest(&bytes);
+                let first = *self.committed.entry(index).or_insert(entry_digest);
+                if first != entry_digest {
                     return Err(format!(
-                        "entry {index} of master {place} is not what was committed"
+                        "entry {index} of master {node_index} is not what was committed"
                     ));
                 }
             }
@@ -50,8 +50,8 @@ impl LogMatching {
     }
 
     /// The whole log of a master, as digests.
-    fn log(&mut self, platter: &FakeDisk) -> BTreeMap<u64, EntryDigest> {
-        let entries = platter.raw_entries_after(0).into_iter();
+    fn log(&mut self, disk: &FakeDisk) -> BTreeMap<u64, EntryDigest> {
+        let entries = disk.raw_entries_after(0).into_iter();
         let short = entries.map(|(index, bytes)| {
             let sum = digest(&bytes);
             let author = self.authors.entry(sum).or_insert_with(|| FakeDisk::author(index, bytes));
@@ -60,13 +60,13 @@ impl LogMatching {
         short.collect()
     }
 
-    fn matching(&mut self, sight: &WorldView) -> Result<(), String> {
-        let masters = &sight.world.masters;
+    fn matching(&mut self, view: &WorldView) -> Result<(), String> {
+        let masters = &view.world.masters;
         let logs: Vec<_> = masters.iter().map(|master| self.log(&master.disk)).collect();
-        for (a, one) in logs.iter().enumerate() {
+        for (a, first_log) in logs.iter().enumerate() {
             for (b, other) in logs.iter().enumerate().skip(a + 1) {
                 let mut agreed = false;
-                for (index, (author, sum)) in one.iter().rev() {
+                for (index, (author, sum)) in first_log.iter().rev() {
                     let Some((other_author, other_sum)) = other.get(index) else { continue };
                     agreed |= author == other_author;
                     if agreed && sum != other_sum {
@@ -86,18 +86,18 @@ impl Invariant for LogMatching {
         "log matching"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        self.committed(sight)?;
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        self.committed(view)?;
         self.check_count += 1;
         if self.check_count.is_multiple_of(FULL_CHECK_EVERY) {
-            self.matching(sight)
+            self.matching(view)
         } else {
             Ok(())
         }
     }
 
-    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
-        self.committed(sight)?;
-        self.matching(sight)
+    fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
+        self.committed(view)?;
+        self.matching(view)
     }
 }

@@ -30,18 +30,18 @@ impl CheckedIndexes {
     /// Returns the first error from the callback.
     fn check_changed(
         &mut self,
-        sight: &WorldView,
-        look: impl Fn(&State) -> Result<(), String>,
+        view: &WorldView,
+        check: impl Fn(&State) -> Result<(), String>,
     ) -> Result<(), String> {
-        for (place, master) in sight.world.masters.iter().enumerate() {
+        for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(inside) = master.running() else { continue };
-            let looked = self.0.entry((place, sight.world.nodes[place].incarnation)).or_default();
+            let looked = self.0.entry((node_index, view.world.nodes[node_index].incarnation)).or_default();
             inside.store.read(|state| {
                 if state.applied_index == *looked {
                     return Ok(());
                 }
                 *looked = state.applied_index;
-                look(state)
+                check(state)
             })?;
         }
         Ok(())
@@ -55,14 +55,14 @@ pub trait Invariant {
     ///
     /// # Errors
     /// The invariant is violated.
-    fn check(&mut self, sight: &WorldView) -> Result<(), String>;
+    fn check(&mut self, view: &WorldView) -> Result<(), String>;
 
     /// Checks the invariant at the end, after the cluster has converged.
     ///
     /// # Errors
     /// The invariant is violated.
-    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
-        self.check(sight)
+    fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
+        self.check(view)
     }
 }
 

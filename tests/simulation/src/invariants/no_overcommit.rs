@@ -10,8 +10,8 @@ impl Invariant for NoOvercommit {
         "no overcommit"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        self.0.check_changed(sight, |state| {
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        self.0.check_changed(view, |state| {
             for agent in state.agents.values() {
                 let used = state.used_on(&agent.id).resources;
                 if !agent.total.holds(&used) {
@@ -21,11 +21,11 @@ impl Invariant for NoOvercommit {
             }
             Ok(())
         })?;
-        for node in &sight.world.agents {
+        for node in &view.world.agents {
             let Some(reconciling) = node.reconciling() else { continue };
-            let held = reconciling.held.borrow();
-            if !node.record.total.holds(&held.taken) {
-                return Err(format!("{} holds {:?}", node.record.name, held.taken));
+            let allocated = reconciling.held.borrow();
+            if !node.record.total.holds(&allocated.taken) {
+                return Err(format!("{} holds {:?}", node.record.name, allocated.taken));
             }
         }
         Ok(())

@@ -12,12 +12,12 @@ impl Invariant for OneAgent {
         "no task on two agents"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        let mut places: BTreeMap<TaskId, usize> = BTreeMap::new();
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        let mut locations: BTreeMap<TaskId, usize> = BTreeMap::new();
         let mut once: BTreeMap<String, TaskId> = BTreeMap::new();
-        for (agent, node) in sight.world.agents.iter().enumerate() {
+        for (agent, node) in view.world.agents.iter().enumerate() {
             for (id, process) in node.machine.running_containers() {
-                if let Some(other) = places.insert(id.clone(), agent) {
+                if let Some(other) = locations.insert(id.clone(), agent) {
                     return Err(format!("task {id} runs on agents {other} and {agent}"));
                 }
                 // A master may have recorded the exit that a disconnected agent has withdrawn. Only

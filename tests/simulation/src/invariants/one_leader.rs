@@ -20,20 +20,20 @@ impl Invariant for OneLeader {
         "one leader per term"
     }
 
-    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
-        for (place, master) in sight.world.masters.iter().enumerate() {
+    fn check(&mut self, view: &WorldView) -> Result<(), String> {
+        for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(inside) = master.running() else { continue };
-            let seen = inside.consensus.leadership().borrow().clone();
-            if !seen.is_leader {
+            let leadership = inside.consensus.leadership().borrow().clone();
+            if !leadership.is_leader {
                 continue;
             }
-            let led = self.0.entry(seen.term).or_default();
-            let largest = led.last().copied();
-            if led.insert(place)
-                && let Some(other) = largest.filter(|largest| *largest > place)
+            let leaders = self.0.entry(leadership.term).or_default();
+            let largest = leaders.last().copied();
+            if leaders.insert(node_index)
+                && let Some(other) = largest.filter(|largest| *largest > node_index)
             {
-                let term = seen.term;
-                return Err(format!("master {place} leads term {term}, which {other} has led"));
+                let term = leadership.term;
+                return Err(format!("master {node_index} leads term {term}, which {other} has led"));
             }
         }
         Ok(())

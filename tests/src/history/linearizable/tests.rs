@@ -1,8 +1,8 @@
 use super::*;
 use proptest::prelude::*;
 
-fn operation(kind: Kind, invoked: u64, end: End) -> Operation {
-    Operation { client: 0, node: 0, kind, invoked, end }
+fn operation(kind: Kind, invoked: u64, outcome: End) -> Operation {
+    Operation { client: 0, node: 0, kind, invoked, end: outcome }
 }
 
 fn write(value: Value, from: u64, to: u64) -> Operation {
@@ -76,20 +76,20 @@ fn brute_force(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bo
 
 /// Any small history: mostly wrong ones.
 fn any_history() -> impl Strategy<Value = Vec<Operation>> {
-    let one = (any::<bool>(), 0u64..4, 0u64..12, 0u64..6, 0u8..8);
-    prop::collection::vec(one, 0..7).prop_map(|all| {
+    let step = (any::<bool>(), 0u64..4, 0u64..12, 0u64..6, 0u8..8);
+    prop::collection::vec(step, 0..7).prop_map(|all| {
         let each = all.into_iter().enumerate();
         each.map(|(number, (is_write, value, from, long, luck))| {
             let kind = match is_write {
                 true => Kind::Write(number as u64 + 1),
                 false => Kind::Read(value),
             };
-            let end = match (is_write, luck) {
+            let outcome = match (is_write, luck) {
                 (true, 0..3) => End::Unknown,
                 (true, 3) => End::Refused,
                 _ => End::Completed(from + long),
             };
-            operation(kind, from, end)
+            operation(kind, from, outcome)
         })
         .collect()
     })
@@ -98,29 +98,29 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
 /// A history that is possible: each operation takes effect at a moment between its beginning and
 /// end.
 fn right_history() -> impl Strategy<Value = Vec<Operation>> {
-    let one = (any::<bool>(), 1u64..12, 0u64..12, 0u8..6);
-    prop::collection::vec(one, 0..120).prop_map(|all| {
-        let mut held = 0;
+    let step = (any::<bool>(), 1u64..12, 0u64..12, 0u8..6);
+    prop::collection::vec(step, 0..120).prop_map(|all| {
+        let mut current = 0;
         let mut history = Vec::new();
         for (number, (is_write, before, after, luck)) in all.into_iter().enumerate() {
             // Effects are 3 apart, so that half a dozen requests overlap.
-            let moment = 100 + 3 * number as u64;
-            let end = End::Completed(moment + after);
-            let (kind, end) = match (is_write, luck) {
+            let time = 100 + 3 * number as u64;
+            let outcome = End::Completed(time + after);
+            let (kind, outcome) = match (is_write, luck) {
                 (true, 0) => {
                     // No response arrives, but half of these writes take effect.
                     if before % 2 == 0 {
-                        held = number as u64 + 1;
+                        current = number as u64 + 1;
                     }
                     (Kind::Write(number as u64 + 1), End::Unknown)
                 }
                 (true, _) => {
-                    held = number as u64 + 1;
-                    (Kind::Write(held), end)
+                    current = number as u64 + 1;
+                    (Kind::Write(current), outcome)
                 }
-                (false, _) => (Kind::Read(held), end),
+                (false, _) => (Kind::Read(current), outcome),
             };
-            history.push(operation(kind, moment - before, end));
+            history.push(operation(kind, time - before, outcome));
         }
         history
     })

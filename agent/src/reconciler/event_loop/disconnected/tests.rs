@@ -12,12 +12,12 @@ use crate::samples::{assignment, check, image};
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskImage, TaskState, TaskStatus};
 use bramble_protocol::executor::ExitRecord;
 
-fn count(machine: &FakeHost, line: &str) -> usize {
-    machine.log().iter().filter(|l| *l == line).count()
+fn count(host: &FakeHost, line: &str) -> usize {
+    host.log().iter().filter(|l| *l == line).count()
 }
 
-fn crash(machine: &FakeHost, id: &str) {
-    machine.exit(id, ContainerExit::Exited(exited(3, false)));
+fn crash(host: &FakeHost, id: &str) {
+    host.exit(id, ContainerExit::Exited(exited(3, false)));
 }
 
 /// Waits until the task is running with the given restart count.
@@ -33,71 +33,71 @@ async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
 }
 
 /// Crashes a task and waits for its restart. Any other restart that was due has happened by then.
-async fn wait_out_restart_delay(agent: &Agent, machine: &FakeHost, id: &str) {
-    crash(machine, id);
+async fn wait_out_restart_delay(agent: &Agent, host: &FakeHost, id: &str) {
+    crash(host, id);
     restarted(agent, id, 1).await;
 }
 
 #[tokio::test]
 async fn a_task_that_exits_while_disconnected_restarts_under_its_id() {
     let directory = tempfile::tempdir().unwrap();
-    let machine = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let before = agent.until_state("a", TaskState::Running).await;
     agent.handle.acknowledge(vec![key_of(&before)]).await;
     agent.handle.set_connected(false).await;
-    crash(&machine, "a");
+    crash(&host, "a");
     let again = restarted(&agent, "a", 1).await;
     assert!(again.sequence > before.sequence);
     assert!(again.message.contains("Command exited with status 3"), "{}", again.message);
     // A task is restarted regardless of its exit status, even 0.
-    machine.exit("a", ContainerExit::Exited(exited(0, false)));
+    host.exit("a", ContainerExit::Exited(exited(0, false)));
     restarted(&agent, "a", 2).await;
-    assert_eq!(count(&machine, "create a"), 3);
-    assert_eq!(count(&machine, "clean a"), 2);
+    assert_eq!(count(&host, "create a"), 3);
+    assert_eq!(count(&host, "clean a"), 2);
     // A master returns and assigns the same task: the container keeps running.
     agent.handle.set_connected(true).await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.settle().await;
     assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Running));
-    assert_eq!(count(&machine, "create a"), 3);
+    assert_eq!(count(&host, "create a"), 3);
     agent.leave().await;
 }
 
 #[tokio::test]
 async fn acknowledged_exits_and_ordered_stops_are_not_restarted() {
     let directory = tempfile::tempdir().unwrap();
-    let machine = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let ids = ["heard", "unheard", "unwanted", "other"];
     agent.assign(ids.map(|id| assignment(id, true)).to_vec()).await;
     for id in ids {
         agent.until_state(id, TaskState::Running).await;
     }
-    crash(&machine, "heard");
-    let heard = agent.until_state("heard", TaskState::Failed).await;
-    agent.handle.acknowledge(vec![key_of(&heard)]).await;
-    crash(&machine, "unheard");
+    crash(&host, "heard");
+    let status = agent.until_state("heard", TaskState::Failed).await;
+    agent.handle.acknowledge(vec![key_of(&status)]).await;
+    crash(&host, "unheard");
     let unheard = agent.until_state("unheard", TaskState::Failed).await;
-    let wanted = |id| assignment(id, id != "unwanted");
-    agent.assign(ids.map(wanted).to_vec()).await;
+    let assignment_for = |id| assignment(id, id != "unwanted");
+    agent.assign(ids.map(assignment_for).to_vec()).await;
     agent.until_state("unwanted", TaskState::Killed).await;
     agent.handle.set_connected(false).await;
     // No master acknowledged this task's exit, so none will replace it.
     let again = restarted(&agent, "unheard", 1).await;
     assert!(again.sequence > unheard.sequence);
-    wait_out_restart_delay(&agent, &machine, "other").await;
-    assert_eq!(count(&machine, "create heard"), 1);
-    assert_eq!(count(&machine, "create unwanted"), 1);
+    wait_out_restart_delay(&agent, &host, "other").await;
+    assert_eq!(count(&host, "create heard"), 1);
+    assert_eq!(count(&host, "create unwanted"), 1);
     agent.leave().await;
 }
 
 #[tokio::test]
 async fn an_unhealthy_task_is_restarted_while_disconnected() {
     let directory = tempfile::tempdir().unwrap();
-    let machine = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = assignment("a", true);
     task.spec.health_checks = vec![HealthCheck {
         command: Some("false".into()),
@@ -109,7 +109,7 @@ async fn an_unhealthy_task_is_restarted_while_disconnected() {
     agent.assign(vec![task]).await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, UNHEALTHY);
-    within(machine.until(|state| state.log.iter().filter(|line| *line == "create a").count() >= 2))
+    within(host.until(|state| state.log.iter().filter(|line| *line == "create a").count() >= 2))
         .await;
     agent.leave().await;
 }
@@ -117,29 +117,29 @@ async fn an_unhealthy_task_is_restarted_while_disconnected() {
 #[tokio::test]
 async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "first boot").await;
     let mut task = assignment("a", true);
     task.spec.image = Some(TaskImage { force_pull: true, ..image("nginx") });
     agent.assign(vec![task.clone(), assignment("told", true)]).await;
     let running = agent.until_state("a", TaskState::Running).await;
     agent.handle.acknowledge(vec![key_of(&running)]).await;
-    crash(&machine, "told");
-    let told = agent.until_state("told", TaskState::Failed).await;
-    agent.handle.acknowledge(vec![key_of(&told)]).await;
+    crash(&host, "told");
+    let status = agent.until_state("told", TaskState::Failed).await;
+    agent.handle.acknowledge(vec![key_of(&status)]).await;
     agent.settle().await;
     agent.leave().await;
 
-    machine.with(|state| state.log.clear());
-    let agent = Agent::start_disconnected(directory.path(), &machine, "second boot").await;
+    host.with(|state| state.log.clear());
+    let agent = Agent::start_disconnected(directory.path(), &host, "second boot").await;
     let again = restarted(&agent, "a", 1).await;
     assert!(again.message.contains("the node rebooted"), "{}", again.message);
-    assert_eq!((count(&machine, "create a"), count(&machine, "create told")), (1, 0));
+    assert_eq!((count(&host, "create a"), count(&host, "create told")), (1, 0));
     let at_hand = super::without_downloads(Arc::new(task));
     assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
     // The same after another boot without a session.
     agent.leave().await;
-    let agent = Agent::start_disconnected(directory.path(), &machine, "third boot").await;
+    let agent = Agent::start_disconnected(directory.path(), &host, "third boot").await;
     restarted(&agent, "a", 2).await;
     agent.leave().await;
 }
@@ -147,37 +147,37 @@ async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
 #[tokio::test]
 async fn after_a_connected_reboot_the_cluster_replaces_tasks() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "first boot").await;
     agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.until_state("b", TaskState::Running).await;
     agent.leave().await;
-    let agent = Agent::start(directory.path(), &machine, "second boot").await;
+    let agent = Agent::start(directory.path(), &host, "second boot").await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     agent.handle.acknowledge(vec![key_of(&killed)]).await;
     agent.handle.set_connected(false).await;
     // The exit of `b` was not acknowledged.
     restarted(&agent, "b", 1).await;
-    assert_eq!(count(&machine, "create a"), 1);
+    assert_eq!(count(&host, "create a"), 1);
     agent.leave().await;
 }
 
 #[tokio::test]
 async fn tasks_stopped_by_a_shutdown_are_not_restarted() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.handle.set_connected(false).await;
     within(agent.handle.stop_all()).await.unwrap();
     agent.leave().await;
-    let mut agent = Agent::start_disconnected(directory.path(), &machine, "boot").await;
+    let mut agent = Agent::start_disconnected(directory.path(), &host, "boot").await;
     agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
     agent.until_state("b", TaskState::Running).await;
-    wait_out_restart_delay(&agent, &machine, "b").await;
-    assert_eq!(count(&machine, "create a"), 1);
+    wait_out_restart_delay(&agent, &host, "b").await;
+    assert_eq!(count(&host, "create a"), 1);
     agent.until_state("a", TaskState::Killed).await;
     agent.leave().await;
 }
@@ -185,20 +185,20 @@ async fn tasks_stopped_by_a_shutdown_are_not_restarted() {
 #[tokio::test]
 async fn an_app_can_be_stopped_on_disconnect() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = assignment("a", true);
     task.spec.alone.stop_after_ms = Some(1);
     agent.assign(vec![task.clone(), assignment("b", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.until_state("b", TaskState::Running).await;
-    assert_eq!(count(&machine, "stop(3000) a"), 0);
+    assert_eq!(count(&host, "stop(3000) a"), 0);
     agent.handle.set_connected(false).await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, crate::ledger::DISCONNECTED);
-    assert_eq!(count(&machine, "stop(3000) a"), 1);
-    wait_out_restart_delay(&agent, &machine, "b").await;
-    assert_eq!(count(&machine, "create a"), 1);
+    assert_eq!(count(&host, "stop(3000) a"), 1);
+    wait_out_restart_delay(&agent, &host, "b").await;
+    assert_eq!(count(&host, "create a"), 1);
     // After reconnecting, the agent reports the exit and the cluster replaces the task.
     agent.handle.set_connected(true).await;
     agent.settle().await;
@@ -209,8 +209,8 @@ async fn an_app_can_be_stopped_on_disconnect() {
 #[tokio::test]
 async fn a_leased_task_runs_only_with_a_valid_lease() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = assignment("a", true);
     task.spec.alone.leased = true;
     assert!(!agent.handle.held.borrow().leased);
@@ -220,39 +220,39 @@ async fn a_leased_task_runs_only_with_a_valid_lease() {
     // A lease that is about to expire does not count.
     agent.handle.renew(uptime_ms() + 1).await;
     agent.settle().await;
-    assert_eq!(count(&machine, "create a"), 0);
+    assert_eq!(count(&host, "create a"), 0);
     let until = uptime_ms() + 3_600_000;
     agent.handle.renew(until).await;
     agent.until_state("a", TaskState::Running).await;
     let leased = |until: u64| {
-        let machine = Arc::clone(&machine);
+        let host = Arc::clone(&host);
         async move {
             let id = TaskId::new("a");
-            within(machine.until(|state| state.leases.get(&id) == Some(&until))).await;
+            within(host.until(|state| state.leases.get(&id) == Some(&until))).await;
         }
     };
     leased(until).await;
     agent.handle.renew(until + 5).await;
     agent.handle.renew(until).await;
     leased(until + 5).await;
-    assert!(!machine.with(|state| state.leases.contains_key(&TaskId::new("b"))));
+    assert!(!host.with(|state| state.leases.contains_key(&TaskId::new("b"))));
 
     agent.handle.set_connected(false).await;
     let over = ExitRecord { lease_over: true, ..exited(143, true) };
-    machine.exit("a", ContainerExit::Exited(over));
+    host.exit("a", ContainerExit::Exited(over));
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, LEASE_EXPIRED);
-    wait_out_restart_delay(&agent, &machine, "b").await;
-    assert_eq!(count(&machine, "create a"), 1, "not started again, even under a lease");
+    wait_out_restart_delay(&agent, &host, "b").await;
+    assert_eq!(count(&host, "create a"), 1, "not started again, even under a lease");
     agent.leave().await;
 
     // After a reboot, such tasks are not started without a lease either.
-    let mut agent = Agent::start_disconnected(directory.path(), &machine, "next boot").await;
+    let mut agent = Agent::start_disconnected(directory.path(), &host, "next boot").await;
     let mut fresh = task.clone();
     fresh.task_id = TaskId::new("fresh");
     agent.assign(vec![task, fresh.clone(), assignment("b", true)]).await;
     restarted(&agent, "b", 2).await;
-    assert_eq!((count(&machine, "create a"), count(&machine, "create fresh")), (1, 0));
+    assert_eq!((count(&host, "create a"), count(&host, "create fresh")), (1, 0));
     agent.assign(vec![Assignment { run: false, ..fresh }]).await;
     agent.until_state("fresh", TaskState::Killed).await;
     agent.leave().await;
@@ -271,15 +271,15 @@ fn stateful(id: &str) -> Assignment {
 #[tokio::test]
 async fn a_successor_starts_only_after_the_task_on_its_volume_has_exited() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<FakeHost> = Arc::default();
-    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![stateful("db.1")]).await;
     agent.until_state("db.1", TaskState::Running).await;
     assert!(!agent.handle.held.borrow().leased);
     agent.assign(vec![stateful("db.2")]).await;
     agent.until_state("db.2", TaskState::Running).await;
-    let at = |line: &str| machine.log().iter().position(|logged| logged == line).unwrap();
-    assert!(at("release db.1") < at("create db.2"), "{:?}", machine.log());
+    let at = |line: &str| host.log().iter().position(|logged| logged == line).unwrap();
+    assert!(at("release db.1") < at("create db.2"), "{:?}", host.log());
 }
 
 #[tokio::test]

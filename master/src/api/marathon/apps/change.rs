@@ -52,8 +52,8 @@ impl<'a> Request<'a> {
     }
 
     /// Commits a change to one app and responds with its deployment.
-    async fn finish_one(&self, status: StatusCode, one: AppChange) -> Result<Reply, ApiError> {
-        let started = change::change_app(self.call, one, self.force).await?;
+    async fn finish_one(&self, status: StatusCode, app_change: AppChange) -> Result<Reply, ApiError> {
+        let started = change::change_app(self.call, app_change, self.force).await?;
         Ok(change::result(status, &started))
     }
 
@@ -94,16 +94,16 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
     // Respond with the stored app, which includes its version and service ports.
     let stored = api.store.read(|state| state.apps.get(&id).map(|record| record.app.clone()));
     let app = stored.unwrap_or_else(|| App { version: started.version, ..app }.into());
-    let answer = if is_classic(&request.body) {
+    let response = if is_classic(&request.body) {
         reply::typed(StatusCode::CREATED, accept::JSON, classic(&app, &request.body))
     } else {
         reply::json(StatusCode::CREATED, &AppView::created(&app, &started.id))
     };
-    let mut answer = change::with_header(answer, &started);
+    let mut response = change::with_header(response, &started);
     if let Some(location) = location(&request, &id) {
-        answer.headers_mut().insert(header::LOCATION, location);
+        response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns the app's URL, with the host name that the client used to reach this node.
@@ -117,7 +117,7 @@ pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     // Hold the lock from the read until the commit, or a concurrent update would be lost.
-    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let _guard = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id);
     let current = record.as_ref().map(|record| record.app.as_ref());
     let change = change_for_update(
@@ -145,7 +145,7 @@ pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<
 pub(crate) async fn patch(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
-    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let _guard = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     let change = change_for_update(
         &update,
@@ -162,14 +162,14 @@ pub(crate) async fn patch(call: &RequestContext, id: AppId, body: Body) -> Resul
 /// `PUT /v2/apps`: creates or updates several apps in a single deployment.
 pub(crate) async fn put_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
-    let _turn = call.shared.edit_locks.lock_all().await;
+    let _guard = call.shared.edit_locks.lock_all().await;
     request.finish_many(true).await
 }
 
 /// `PATCH /v2/apps`: updates several apps, all of which must exist.
 pub(crate) async fn patch_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
-    let _turn = call.shared.edit_locks.lock_all().await;
+    let _guard = call.shared.edit_locks.lock_all().await;
     request.finish_many(false).await
 }
 
@@ -326,12 +326,12 @@ fn wrong_kind_error(body: &Value) -> Option<FieldError> {
     if ["cmd", "args", "container"].iter().any(|key| body.get(key).is_some()) {
         return None;
     }
-    let way = match (has("apps") || has("groups"), has("containers")) {
+    let hint = match (has("apps") || has("groups"), has("containers")) {
         (true, _) => "this is a group definition. Send it to /v2/groups",
         (_, true) => "this is a pod definition. Send it to /v2/pods",
         _ => return None,
     };
-    Some(FieldError::new("/", way))
+    Some(FieldError::new("/", hint))
 }
 
 fn no_id(path: &str) -> FieldError {

@@ -35,8 +35,8 @@ pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let filter = Filter::of(call)?;
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
-        let wanted = state.only_apps().filter(|record| filter.matches(&record.app));
-        let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
+        let matching = state.only_apps().filter(|record| filter.matches(&record.app));
+        let apps: Vec<_> = matching.map(|r| app_info(state, r, embed, now)).collect();
         Apps { apps }
     });
     Ok(reply::json(StatusCode::OK, &body))
@@ -47,8 +47,8 @@ pub(crate) fn below(call: &RequestContext, prefix: &str) -> Result<Reply, ApiErr
     let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
         group_exists(state, prefix)?;
-        let wanted = state.only_apps().filter(|r| r.app.id.as_str().starts_with(prefix));
-        let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
+        let matching = state.only_apps().filter(|r| r.app.id.as_str().starts_with(prefix));
+        let apps: Vec<_> = matching.map(|r| app_info(state, r, embed, now)).collect();
         Ok::<_, ApiError>(GroupApps { apps })
     })?;
     Ok(reply::json(StatusCode::OK, &body))

@@ -47,9 +47,9 @@ struct LifeTime {
 /// Computes the statistics for an app's `tasks`.
 pub(super) fn task_stats(record: &AppRecord, tasks: &[(&Instance, &Task)], now: Time) -> TaskStats {
     let last_scaling = record.app.last_scaling;
-    let of = |wanted: &dyn Fn(Time) -> bool| {
+    let of = |predicate: &dyn Fn(Time) -> bool| {
         let chosen: Vec<&Task> =
-            tasks.iter().filter(|(i, _)| wanted(i.version)).map(|(_, t)| *t).collect();
+            tasks.iter().filter(|(i, _)| predicate(i.version)).map(|(_, t)| *t).collect();
         (!chosen.is_empty()).then(|| Bucket { stats: stats(&chosen, now) })
     };
     TaskStats {
@@ -62,7 +62,7 @@ pub(super) fn task_stats(record: &AppRecord, tasks: &[(&Instance, &Task)], now: 
 
 fn stats(tasks: &[&Task], now: Time) -> Stats {
     let mut counts = Counts::default();
-    let mut lives: Vec<u64> = Vec::new();
+    let mut lifetimes: Vec<u64> = Vec::new();
     for task in tasks {
         match task.state {
             TaskState::Staging | TaskState::Starting => counts.staged += 1,
@@ -74,20 +74,20 @@ fn stats(tasks: &[&Task], now: Time) -> Stats {
             Some(false) => counts.unhealthy += 1,
             None => {}
         }
-        lives.extend(task.started_at.map(|start| now.since_ms(start)));
+        lifetimes.extend(task.started_at.map(|start| now.since_ms(start)));
     }
-    lives.sort_unstable();
-    Stats { counts, life_time: life_time(&lives) }
+    lifetimes.sort_unstable();
+    Stats { counts, life_time: life_time(&lifetimes) }
 }
 
 /// Returns the average and median of sorted lifetimes, which are given in milliseconds.
-fn life_time(lives: &[u64]) -> Option<LifeTime> {
-    let middle = lives.len() / 2;
-    let upper = *lives.get(middle)?;
-    let lower = if lives.len().is_multiple_of(2) { lives[middle - 1] } else { upper };
+fn life_time(lifetimes: &[u64]) -> Option<LifeTime> {
+    let middle = lifetimes.len() / 2;
+    let upper = *lifetimes.get(middle)?;
+    let lower = if lifetimes.len().is_multiple_of(2) { lifetimes[middle - 1] } else { upper };
     let seconds = |ms: f64| ms / 1000.0;
     Some(LifeTime {
-        average_seconds: seconds(lives.iter().sum::<u64>() as f64 / lives.len() as f64),
+        average_seconds: seconds(lifetimes.iter().sum::<u64>() as f64 / lifetimes.len() as f64),
         median_seconds: seconds((lower + upper) as f64 / 2.0),
     })
 }
@@ -109,12 +109,12 @@ mod tests {
         let tasks: Vec<_> =
             state.instances_of(&id).map(|i| (i, i.task.as_ref().unwrap())).collect();
         let stats = task_stats(&state.apps[&id], &tasks, Time(9000));
-        let one = r#"{"stats":{"counts":{"staged":0,"running":1,"healthy":0,"unhealthy":0},"lifeTime":{"averageSeconds":5.0,"medianSeconds":5.0}}}"#;
-        let two = one.replace("\"running\":1", "\"running\":2");
+        let one_task = r#"{"stats":{"counts":{"staged":0,"running":1,"healthy":0,"unhealthy":0},"lifeTime":{"averageSeconds":5.0,"medianSeconds":5.0}}}"#;
+        let two = one_task.replace("\"running\":1", "\"running\":2");
         assert_eq!(
             serde_json::to_string(&stats).unwrap(),
             format!(
-                r#"{{"startedAfterLastScaling":{one},"withLatestConfig":{one},"withOutdatedConfig":{one},"totalSummary":{two}}}"#
+                r#"{{"startedAfterLastScaling":{one_task},"withLatestConfig":{one_task},"withOutdatedConfig":{one_task},"totalSummary":{two}}}"#
             )
         );
         let none = serde_json::to_string(&task_stats(&state.apps[&id], &[], Time(0))).unwrap();
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn life_time_has_average_and_median() {
         let median =
-            |lives: &[u64]| life_time(lives).map(|l| (l.average_seconds, l.median_seconds));
+            |lifetimes: &[u64]| life_time(lifetimes).map(|l| (l.average_seconds, l.median_seconds));
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[1000, 2000, 6000]), Some((3.0, 2.0)));
         assert_eq!(median(&[1000, 2000]), Some((1.5, 1.5)));

@@ -37,7 +37,7 @@ pub(crate) async fn create(
     let update = read(call, body).await?;
     let base = checked(&base)?;
     let id = own_id(&update, &base)?.unwrap_or(base);
-    let _turn = call.shared.edit_locks.lock_all().await;
+    let _guard = call.shared.edit_locks.lock_all().await;
     if call.api().store.read(|state| state.group(&id).is_some()) {
         return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
     }
@@ -53,11 +53,11 @@ pub(crate) async fn create(
         }
     }
     let started = start(call, &id, work).await?;
-    let mut answer = change::result(StatusCode::CREATED, &started);
+    let mut response = change::result(StatusCode::CREATED, &started);
     if let Ok(location) = HeaderValue::try_from(format!("http://{}/v2/groups{id}", call.host())) {
-        answer.headers_mut().insert(header::LOCATION, location);
+        response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// `PUT /v2/groups/{id}`: creates or replaces a group. A body with only `scaleBy` scales the group,
@@ -72,7 +72,7 @@ pub(crate) async fn put(
     // An id in the body identifies a group below the path. Replacing the path's group instead would
     // stop all of its apps.
     let id = own_id(&update, &path)?.unwrap_or(path);
-    let _turn = call.shared.edit_locks.lock_all().await;
+    let _guard = call.shared.edit_locks.lock_all().await;
     let work = compute_changes(call, &update, &id)?;
     if call.query.flag("dryRun", false) {
         let none = DeploymentId::new("");

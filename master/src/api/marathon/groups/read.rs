@@ -28,19 +28,19 @@ impl GroupEmbed {
     /// Includes all kinds of members unless the client selects some. Requesting app details implies
     /// the apps themselves.
     fn of(query: &Query) -> GroupEmbed {
-        let mut shown = GroupEmbed { apps: false, groups: false, pods: false };
-        let mut named = false;
+        let mut embed = GroupEmbed { apps: false, groups: false, pods: false };
+        let mut explicit = false;
         for value in query.all("embed") {
             match value {
-                "group.groups" => shown.groups = true,
-                "group.apps" => shown.apps = true,
-                "group.pods" => shown.pods = true,
-                value if value.starts_with("group.apps.") => shown.apps = true,
+                "group.groups" => embed.groups = true,
+                "group.apps" => embed.apps = true,
+                "group.pods" => embed.pods = true,
+                value if value.starts_with("group.apps.") => embed.apps = true,
                 _ => continue,
             }
-            named = true;
+            explicit = true;
         }
-        if named { shown } else { GroupEmbed { apps: true, groups: true, pods: true } }
+        if explicit { embed } else { GroupEmbed { apps: true, groups: true, pods: true } }
     }
 }
 
@@ -83,9 +83,9 @@ pub(crate) fn version(call: &RequestContext, id: &GroupId, at: &str) -> Result<R
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let root = require_version(&call.api().store.read(|state| state.root_at(time)), id, time)?;
-    let shown = GroupEmbed::of(&call.query);
+    let group_embed = GroupEmbed::of(&call.query);
     let (info, pods) = (|app: &App| Some(canonical(app)), |app: &App| to_json(pod(app)?));
-    let body = tree(&root, id, shown, &info, &pods);
+    let body = tree(&root, id, group_embed, &info, &pods);
     Ok(reply::json(StatusCode::OK, &body))
 }
 
@@ -113,24 +113,24 @@ pub(super) fn existing(state: &State, id: &GroupId) -> Result<Group, ApiError> {
 fn tree<A: Serialize>(
     root: &Group,
     id: &GroupId,
-    shown: GroupEmbed,
+    embed: GroupEmbed,
     info: &dyn Fn(&App) -> Option<A>,
     pods: &dyn Fn(&App) -> Option<Value>,
 ) -> GroupJson<A> {
     let record = root.groups.get(id).cloned().unwrap_or_default();
     let mut json = GroupJson::bare(id, &record);
     let members = || root.apps_below(id).filter(|(app, _)| is_direct(app.as_str(), id));
-    if shown.apps {
+    if embed.apps {
         let apps = members().filter(|(_, app)| !app.is_pod());
         json.apps = Some(apps.filter_map(|(_, app)| info(app)).collect());
     }
-    if shown.pods {
+    if embed.pods {
         json.pods =
             Some(members().filter(|(_, app)| app.is_pod()).filter_map(|(_, a)| pods(a)).collect());
     }
-    if shown.groups {
+    if embed.groups {
         let direct = root.groups_below(id).filter(|(group, _)| is_direct(group.as_str(), id));
-        json.groups = Some(direct.map(|(group, _)| tree(root, group, shown, info, pods)).collect());
+        json.groups = Some(direct.map(|(group, _)| tree(root, group, embed, info, pods)).collect());
     }
     json
 }

@@ -36,25 +36,25 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
         return Ok(native::dry_run(call, &app));
     }
     let started = start(call, AppChange::Create(app.clone())).await?;
-    let mut answer = stored_pod_response(call, app, StatusCode::CREATED, &started);
+    let mut response = stored_pod_response(call, app, StatusCode::CREATED, &started);
     let host = call.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.map_or_else(|| call.shared.address(), str::to_string);
     if let Ok(location) = HeaderValue::try_from(format!("http://{host}/v2/pods{id}")) {
-        answer.headers_mut().insert(header::LOCATION, location);
+        response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// `PUT /v2/pods/{id}`: replaces the whole definition.
 pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let id = resolve_id(path.as_str(), "/").map_err(not_valid)?;
-    if let Some(own) = own_id(&update)?
-        && own != id
+    if let Some(body_id) = own_id(&update)?
+        && body_id != id
     {
-        return Err(ApiError::PodIdMismatch { path: id, own });
+        return Err(ApiError::PodIdMismatch { path: id, own: body_id });
     }
-    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let _guard = call.shared.edit_locks.lock_app(&id).await;
     let current = call.api().store.read(|state| state.pod(&id).map(|record| record.app.clone()));
     let app = definition(&update, id, current.as_deref(), call.api().store.now())?;
     if call.query.flag("dryRun", false) {
@@ -70,17 +70,17 @@ pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Resul
 
 /// `DELETE /v2/pods/{id}`: responds immediately. The pod is gone when its deployment finishes.
 pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
-    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let _guard = call.shared.edit_locks.lock_app(&id).await;
     if call.api().store.read(|state| state.pod(&id).is_none()) {
         return Err(unknown(&id));
     }
     let started = start(call, AppChange::Remove(id.clone())).await?;
     change::wipe(call, |pod| *pod == id).await?;
-    let mut answer = change::with_header(reply::empty(StatusCode::ACCEPTED), &started);
+    let mut response = change::with_header(reply::empty(StatusCode::ACCEPTED), &started);
     if let Ok(location) = HeaderValue::from_str(started.id.as_str()) {
-        answer.headers_mut().insert(header::LOCATION, location);
+        response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 async fn start(call: &RequestContext, change: AppChange) -> Result<StartedDeployment, ApiError> {
@@ -95,8 +95,8 @@ fn stored_pod_response(
     status: StatusCode,
     started: &StartedDeployment,
 ) -> Reply {
-    let known = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
-    let app = known.unwrap_or_else(|| App { version: started.version, ..app }.into());
+    let stored = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
+    let app = stored.unwrap_or_else(|| App { version: started.version, ..app }.into());
     change::with_header(reply::json(status, &pod(&app)), started)
 }
 

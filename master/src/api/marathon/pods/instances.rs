@@ -19,9 +19,9 @@ pub(crate) async fn kill_one(
     id: &AppId,
     name: &str,
 ) -> Result<Reply, ApiError> {
-    let mut shown = kill_instances(call, id, &[name.to_string()]).await?;
-    match shown.pop() {
-        Some(shown) => Ok(reply::json(StatusCode::OK, &shown)),
+    let mut killed = kill_instances(call, id, &[name.to_string()]).await?;
+    match killed.pop() {
+        Some(killed) => Ok(reply::json(StatusCode::OK, &killed)),
         None => Err(ApiError::InstanceUnknown(name.to_string())),
     }
 }
@@ -43,13 +43,13 @@ async fn kill_instances(
     id: &AppId,
     names: &[String],
 ) -> Result<Vec<InstanceJson>, ApiError> {
-    let shown: Vec<InstanceJson> = call.api().store.read(|state| {
+    let views: Vec<InstanceJson> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
-        let own = state.instances_of(id).filter(|i| names.contains(&i.id.0));
-        let shown = own.map(|i| instance(state, state.app_of(i).unwrap_or(&record.app), i));
-        Ok::<_, ApiError>(shown.collect())
+        let selected = state.instances_of(id).filter(|i| names.contains(&i.id.0));
+        let views = selected.map(|i| instance(state, state.app_of(i).unwrap_or(&record.app), i));
+        Ok::<_, ApiError>(views.collect())
     })?;
-    let ids: Vec<InstanceId> = shown.iter().map(|i| InstanceId::new(&*i.instance_id)).collect();
+    let ids: Vec<InstanceId> = views.iter().map(|i| InstanceId::new(&*i.instance_id)).collect();
     if !ids.is_empty() {
         let command = if call.query.flag("wipe", false) {
             tracing::info!(instances = ?ids, "wiping instances and their volumes");
@@ -59,5 +59,5 @@ async fn kill_instances(
         };
         change::commit(call, command).await?;
     }
-    Ok(shown)
+    Ok(views)
 }

@@ -38,28 +38,28 @@ impl KillOptions {
 
 /// `DELETE /v2/apps/{id}/tasks`.
 pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let manner = KillOptions::of(call)?;
+    let options = KillOptions::of(call)?;
     let host = call.query.get("host").filter(|host| *host != "*");
     let victims = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
         }
         let is_it = |name: &str| host.is_none_or(|host| host == name);
-        let own = |instance: &Instance, task: &Task| {
+        let is_selected = |instance: &Instance, task: &Task| {
             instance.app_id == *id && (is_it(&task.host) || is_it(task.advertised_host()))
         };
-        let mut victims = KillTargets::choose(state, own);
-        if manner.wipe {
+        let mut victims = KillTargets::choose(state, is_selected);
+        if options.wipe {
             // Include instances that have no task and only hold volumes.
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
-            let kept = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
+            let reserved = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
             let reached = |id| state.agents.get(id).is_some_and(|agent| is_it(&agent.reach.host));
-            let kept = kept.filter(|(_, kept)| is_it(&kept.host) || reached(&kept.agent_id));
-            victims.ids.extend(kept.map(|(i, _)| i.id.clone()));
+            let reserved = reserved.filter(|(_, reserved)| is_it(&reserved.host) || reached(&reserved.agent_id));
+            victims.ids.extend(reserved.map(|(i, _)| i.id.clone()));
         }
         Ok(victims)
     })?;
-    kill_many(call, victims, manner).await
+    kill_many(call, victims, options).await
 }
 
 /// `DELETE /v2/apps/{id}/tasks/{task}`.
@@ -68,30 +68,30 @@ pub(crate) async fn kill_one(
     id: &AppId,
     task: &str,
 ) -> Result<Reply, ApiError> {
-    let manner = KillOptions::of(call)?;
+    let options = KillOptions::of(call)?;
     let victims = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
         }
         Ok(KillTargets::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
     })?;
-    let Some(shown) = victims.tasks.first().cloned() else {
+    let Some(task_json) = victims.tasks.first().cloned() else {
         return Err(ApiError::TaskUnknown(task.to_string()));
     };
-    if manner.scale {
-        return kill_many(call, victims, manner).await;
+    if options.scale {
+        return kill_many(call, victims, options).await;
     }
-    victims.kill(call, manner).await?;
-    Ok(reply::json(StatusCode::OK, &OneTask { task: shown }))
+    victims.kill(call, options).await?;
+    Ok(reply::json(StatusCode::OK, &OneTask { task: task_json }))
 }
 
 /// `POST /v2/tasks/delete`.
 pub(crate) async fn delete(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let manner = KillOptions::of(call)?;
+    let options = KillOptions::of(call)?;
     let ids = task_ids(&body::json(&call.headers, body).await?)?;
     let victims =
         call.api().store.read(|state| KillTargets::choose(state, |_, task| ids.contains(&task.id)));
-    kill_many(call, victims, manner).await
+    kill_many(call, victims, options).await
 }
 
 /// Parses `{"ids":[...]}`. Unknown task ids are accepted, but malformed ids are rejected.
@@ -118,17 +118,17 @@ fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
 async fn kill_many(
     call: &RequestContext,
     victims: KillTargets,
-    manner: KillOptions,
+    options: KillOptions,
 ) -> Result<Reply, ApiError> {
-    if !manner.scale {
-        victims.kill(call, manner).await?;
+    if !options.scale {
+        victims.kill(call, options).await?;
         return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.tasks }));
     }
-    let _turn = call.shared.edit_locks.lock_all().await;
-    let smaller = call.api().store.read(|state| victims.scale_down(state, manner.force))?;
+    let _guard = call.shared.edit_locks.lock_all().await;
+    let smaller = call.api().store.read(|state| victims.scale_down(state, options.force))?;
     // Kill the tasks before scaling down, or the deployer would pick other tasks to stop.
-    victims.kill(call, manner).await?;
-    let started = change::change_apps(call, smaller, manner.force).await?;
+    victims.kill(call, options).await?;
+    let started = change::change_apps(call, smaller, options.force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -140,9 +140,9 @@ struct KillTargets {
 }
 
 impl KillTargets {
-    fn choose(state: &State, wanted: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
+    fn choose(state: &State, predicate: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
         let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), tasks: vec![] };
-        for (instance, task) in active(state).filter(|(i, t)| wanted(i, t)) {
+        for (instance, task) in active(state).filter(|(i, t)| predicate(i, t)) {
             victims.ids.push(instance.id.clone());
             // A stopping instance was already subtracted from its app's count.
             if instance.goal == Goal::Running {
@@ -153,12 +153,12 @@ impl KillTargets {
         victims
     }
 
-    async fn kill(&self, call: &RequestContext, manner: KillOptions) -> Result<(), ApiError> {
+    async fn kill(&self, call: &RequestContext, options: KillOptions) -> Result<(), ApiError> {
         let ids = self.ids.clone();
         if ids.is_empty() {
             return Ok(());
         }
-        let command = if manner.wipe {
+        let command = if options.wipe {
             tracing::info!(instances = ?ids, "wiping instances and their volumes");
             Command::Wipe { ids }
         } else {

@@ -42,17 +42,17 @@ fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
         })?;
         return Ok(reply::typed(StatusCode::OK, TEXT, text));
     }
-    let wanted = states(call);
+    let state_filter = states(call);
     let tasks = store.read(|state| {
         scope.check(state)?;
-        let shown = active(state).filter(|(instance, task)| {
+        let matching = active(state).filter(|(instance, task)| {
             let of_app = task.containers.is_empty();
             of_app
                 && scope.contains(&instance.app_id)
-                && wanted.as_ref().is_none_or(|w| !state.is_unreachable(task) && w(task.state))
+                && state_filter.as_ref().is_none_or(|w| !state.is_unreachable(task) && w(task.state))
         });
         let ports = matches!(scope, Scope::All);
-        Ok::<_, ApiError>(shown.map(|(i, task)| json(state, i, task, ports)).collect())
+        Ok::<_, ApiError>(matching.map(|(i, task)| json(state, i, task, ports)).collect())
     })?;
     Ok(reply::json(StatusCode::OK, &TaskList { tasks }))
 }
@@ -77,7 +77,7 @@ impl Scope {
     fn contains(&self, id: &AppId) -> bool {
         match self {
             Scope::All => true,
-            Scope::App(own) => own == id,
+            Scope::App(app_id) => app_id == id,
             Scope::Below(prefix) => id.as_str().starts_with(prefix),
         }
     }
@@ -85,12 +85,12 @@ impl Scope {
 
 /// Parses the `status` filter. Invalid values are ignored.
 fn states(call: &RequestContext) -> Option<impl Fn(TaskState) -> bool + use<>> {
-    let named = |name: &str| {
+    let is_requested = |name: &str| {
         ["status", "status[]"]
             .iter()
             .any(|key| call.query.all(key).any(|value| value.eq_ignore_ascii_case(name)))
     };
-    let (running, staging) = (named("running"), named("staging"));
+    let (running, staging) = (is_requested("running"), is_requested("staging"));
     (running || staging).then_some(move |state| match state {
         TaskState::Running => running,
         TaskState::Staging | TaskState::Starting => staging,
@@ -119,9 +119,9 @@ pub(crate) fn json(
     let mut json = rest::task(instance, task, app.map_or(0, |app| app.health_checks.len()), ports);
     json.state = state.state_name(task);
     let attributes = state.attributes_of(&task.agent_id);
-    let place =
+    let attribute =
         |name: &str| attributes.get(&format!("@{name}")).or_else(|| attributes.get(name)).cloned();
-    (json.region, json.zone) = (place("region"), place("zone"));
+    (json.region, json.zone) = (attribute("region"), attribute("zone"));
     json.role = Some(app.and_then(|app| app.role.clone()).unwrap_or_else(|| ROLE_ANY.into()));
     json
 }

@@ -68,11 +68,11 @@ fn is_shown(app: &App, mapping: &PortMapping, networks: &[&str]) -> bool {
         Network::Container { name, .. } => name.as_deref(),
         _ => None,
     });
-    let named: Vec<&str> = match mapping.network_names.is_empty() {
+    let network_names: Vec<&str> = match mapping.network_names.is_empty() {
         true => of_app.collect(),
         false => mapping.network_names.iter().map(String::as_str).collect(),
     };
-    named.iter().any(|name| networks.contains(&"*") || networks.contains(name))
+    network_names.iter().any(|name| networks.contains(&"*") || networks.contains(name))
 }
 
 fn host_port(task: &Task, index: usize) -> Option<String> {

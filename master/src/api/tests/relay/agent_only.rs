@@ -40,10 +40,10 @@ async fn requests_are_forwarded_to_any_reachable_master() {
     let node = agent(&["gone", "other", "leader"]).await;
     node.masters.join("other", &other.relay);
     node.masters.join("leader", &leader.relay);
-    let made = node.unix().await.request("POST", "/v2/apps", &[JSON], APP).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = node.unix().await.request("POST", "/v2/apps", &[JSON], APP).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let via: Vec<&str> =
-        made.headers.get_all("x-marathon-via").iter().map(|v| v.to_str().unwrap()).collect();
+        created.headers.get_all("x-marathon-via").iter().map(|v| v.to_str().unwrap()).collect();
     let expected = [&other, &node].map(|n| format!("1.1 {}:{}", n.name, n.http.port()));
     assert_eq!(via, expected);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["id"], "/a");
@@ -61,8 +61,8 @@ async fn a_leaderless_masters_response_is_relayed() {
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     assert_eq!(list.json()["apps"][0]["id"], "/a");
-    let refused = node.request("POST", "/v2/apps", APP).await;
-    assert_eq!(refused.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
+    let rejected = node.request("POST", "/v2/apps", APP).await;
+    assert_eq!(rejected.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
 }
 
 #[tokio::test]
@@ -91,9 +91,9 @@ async fn a_disconnected_node_lists_only_its_own_tasks() {
     }
     let rows = [("GET", "/v2/apps"), ("POST", "/v2/apps"), ("GET", "/v2/apps/other/tasks")];
     for (method, path) in rows {
-        let refused = node.request(method, path, if method == "POST" { APP } else { "" }).await;
-        assert_eq!((refused.status, refused.header("retry-after")), (503, "1"), "{method} {path}");
-        assert!(refused.text.contains("masters"), "{}", refused.text);
+        let rejected = node.request(method, path, if method == "POST" { APP } else { "" }).await;
+        assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"), "{method} {path}");
+        assert!(rejected.text.contains("masters"), "{}", rejected.text);
     }
     let text = [("Accept", "text/plain")];
     assert_eq!(node.tcp().await.request("GET", "/v2/tasks", &text, "").await.status, 503);

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
     let node = follower("alone").await;
     node.edit(|all| state::add_app(all, "/a", 1));
-    let begun = Instant::now();
+    let started_at = Instant::now();
     for _ in 0..50 {
         let list = node.get("/v2/apps").await;
         assert_eq!((list.status, &list.json()["apps"][0]["id"]), (200, &"/a".into()));
@@ -24,10 +24,10 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
         assert_eq!(list.header("warning"), "110 - \"no leader: recent changes may be missing\"");
         assert_eq!(list.header("x-marathon-leader"), "");
     }
-    assert!(begun.elapsed() < LEADER_TIMEOUT * 25, "only the first ones wait");
-    let refused = node.request("POST", "/v2/apps", APP).await;
-    assert_eq!((refused.status, refused.header("retry-after")), (503, "1"));
-    assert_eq!(refused.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
+    assert!(started_at.elapsed() < LEADER_TIMEOUT * 25, "only the first ones wait");
+    let rejected = node.request("POST", "/v2/apps", APP).await;
+    assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"));
+    assert_eq!(rejected.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
     assert!(node.memory.commands.lock().unwrap().is_empty());
     let ping = node.get("/ping").await;
     assert_eq!((ping.status, ping.header("x-bramble-stale")), (200, ""));
@@ -38,10 +38,10 @@ async fn a_removed_node_does_not_forward_and_reports_no_changes() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/a", 1));
     follower.verdict.send_replace(Some(Dismissal::Removed));
-    let refused = follower.request("POST", "/v2/apps", APP).await;
-    assert_eq!(refused.status, 503, "{}", refused.text);
-    for word in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"] {
-        assert!(refused.text.contains(word), "{word:?}: {}", refused.text);
+    let rejected = follower.request("POST", "/v2/apps", APP).await;
+    assert_eq!(rejected.status, 503, "{}", rejected.text);
+    for fragment in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"] {
+        assert!(rejected.text.contains(fragment), "{fragment:?}: {}", rejected.text);
     }
     assert!(leader.memory.commands.lock().unwrap().is_empty());
     let list = follower.get("/v2/apps").await;
@@ -55,14 +55,14 @@ async fn a_removed_node_does_not_forward_and_reports_no_changes() {
 #[tokio::test]
 async fn a_write_during_an_election_is_slow_and_succeeds() {
     let node = Arc::new(follower("candidate").await);
-    let asking = {
+    let pending = {
         let node = node.clone();
         tokio::spawn(async move { node.request("POST", "/v2/apps", APP).await })
     };
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!asking.is_finished());
+    assert!(!pending.is_finished());
     node.masters.set(LeaderRoute::Local { term: 2 });
-    assert_eq!(asking.await.unwrap().status, 201);
+    assert_eq!(pending.await.unwrap().status, 201);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, ""));
 }

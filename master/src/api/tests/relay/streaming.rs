@@ -26,12 +26,12 @@ async fn pair() -> Pair {
 #[tokio::test]
 async fn an_archive_arrives_complete_or_is_detected_as_truncated() {
     let Pair { leader, follower } = pair().await;
-    let piece = Bytes::from(vec![b'x'; 1 << 20]);
-    let pieces = std::iter::repeat_n(piece, 32).map(Ok::<_, String>);
-    let body = Body::from_stream(futures_util::stream::iter(pieces));
-    let answer = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
-    let last = answer.text.lines().last().unwrap();
-    assert!(matches!(serde_json::from_str(last).unwrap(), LoadLine::Done(_)), "{}", answer.text);
+    let chunk = Bytes::from(vec![b'x'; 1 << 20]);
+    let chunks = std::iter::repeat_n(chunk, 32).map(Ok::<_, String>);
+    let body = Body::from_stream(futures_util::stream::iter(chunks));
+    let response = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
+    let last = response.text.lines().last().unwrap();
+    assert!(matches!(serde_json::from_str(last).unwrap(), LoadLine::Done(_)), "{}", response.text);
     assert_eq!(leader.agents.upload().await, Upload::Begun);
     assert_eq!(leader.agents.upload().await, Upload::Whole(32 << 20));
 
@@ -47,12 +47,12 @@ async fn an_archive_arrives_complete_or_is_detected_as_truncated() {
 async fn a_bad_archive_is_rejected_during_the_upload() {
     let Pair { follower, leader } = pair().await;
     let rest = Bytes::from(vec![b'x'; 1 << 20]);
-    let pieces = std::iter::once(Bytes::from_static(b"bad"))
+    let chunks = std::iter::once(Bytes::from_static(b"bad"))
         .chain(std::iter::repeat_n(rest, 16))
         .map(Ok::<_, String>);
-    let body = Body::from_stream(futures_util::stream::iter(pieces));
-    let answer = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
-    assert_eq!(answer.text.trim_end(), r#"{"failed":"not an archive"}"#);
+    let body = Body::from_stream(futures_util::stream::iter(chunks));
+    let response = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
+    assert_eq!(response.text.trim_end(), r#"{"failed":"not an archive"}"#);
     drop(leader);
 }
 
@@ -60,8 +60,8 @@ async fn a_bad_archive_is_rejected_during_the_upload() {
 async fn a_followed_log_arrives_at_once_and_ends_with_its_reader() {
     let Pair { leader, follower } = pair().await;
     let mut client = follower.tcp().await;
-    let answer = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
-    let mut body = answer.into_body();
+    let response = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true", &[], "").await;
+    let mut body = response.into_body();
     let mut text = Vec::new();
     while text.len() < 8 {
         text.extend_from_slice(body.frame().await.unwrap().unwrap().data_ref().unwrap());
@@ -76,9 +76,9 @@ async fn events_arrive_as_they_happen_and_name_the_client() {
     let Pair { leader, follower } = pair().await;
     let mut client = follower.tcp().await;
     let accept = [("Accept", "text/event-stream")];
-    let answer = client.open("GET", "/v2/events", &accept, "").await;
-    assert_eq!(answer.headers()["content-type"], "text/event-stream");
-    let mut body = answer.into_body();
+    let response = client.open("GET", "/v2/events", &accept, "").await;
+    assert_eq!(response.headers()["content-type"], "text/event-stream");
+    let mut body = response.into_body();
     let mut text = String::new();
     let mut until = async |what: &str| {
         while !text.contains(what) {
@@ -104,23 +104,23 @@ async fn exec_is_relayed_through_both_nodes() {
     let upgrade = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
     for mut client in [follower.tcp().await, follower.unix().await] {
         let path = "/v1/bramble/tasks/a/exec?arg=cat";
-        let answer = client.open("POST", path, &upgrade, "").await;
-        assert_eq!(answer.status(), 101);
-        assert_eq!(answer.headers()["upgrade"], EXEC_UPGRADE);
-        let mut stream = TokioIo::new(hyper::upgrade::on(answer).await.unwrap());
-        for said in [&b"hello"[..], &[b'x'; 100_000]] {
-            write_frame(&mut stream, &ExecInput::Stdin(said.to_vec())).await.unwrap();
+        let response = client.open("POST", path, &upgrade, "").await;
+        assert_eq!(response.status(), 101);
+        assert_eq!(response.headers()["upgrade"], EXEC_UPGRADE);
+        let mut stream = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
+        for input in [&b"hello"[..], &[b'x'; 100_000]] {
+            write_frame(&mut stream, &ExecInput::Stdin(input.to_vec())).await.unwrap();
             let output: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
-            assert_eq!(output, Some(ExecOutput::Stdout(said.to_vec())));
+            assert_eq!(output, Some(ExecOutput::Stdout(input.to_vec())));
         }
         write_frame(&mut stream, &ExecInput::StdinClosed).await.unwrap();
         let output: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(output, Some(ExecOutput::Exited(7)));
-        let end: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
-        assert_eq!(end, None);
+        let last_frame: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
+        assert_eq!(last_frame, None);
     }
-    let refused =
+    let rejected =
         follower.tcp().await.request("POST", "/v1/bramble/tasks/a/exec?arg=x", &[], "").await;
-    assert_eq!((refused.status, refused.header("upgrade")), (426, EXEC_UPGRADE));
+    assert_eq!((rejected.status, rejected.header("upgrade")), (426, EXEC_UPGRADE));
     drop(leader);
 }

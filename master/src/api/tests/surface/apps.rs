@@ -10,8 +10,8 @@ const INFO: &str = "backoffFactor backoffSeconds cmd cpus disk env executor \
     tasksRunning tasksStaged tasksUnhealthy";
 const CMD: &str = r#"{"cmd":"sleep 5"}"#;
 
-fn unknown(ask: &str) -> Line {
-    line("an unknown app", ask, 404).message("App '/nope' does not exist")
+fn unknown(request: &str) -> Line {
+    line("an unknown app", request, 404).message("App '/nope' does not exist")
 }
 
 fn list(name: &'static str, query: &str, ids: &[&str]) -> Line {
@@ -54,7 +54,7 @@ async fn get_v2_apps_filters() {
 #[tokio::test]
 async fn get_v2_apps_embed() {
     let web = |name, query: &str| line(name, format!("GET /v2/apps?id=web{query}"), 200);
-    let plain = |line: Line| line.keys("/apps/0", INFO);
+    let without_embeds = |line: Line| line.keys("/apps/0", INFO);
     let tasks = |line: Line| {
         line.is("/apps/0/tasks/0/id", WEB_ONE)
             .is("/apps/0/tasks/1/id", WEB_TWO)
@@ -63,11 +63,11 @@ async fn get_v2_apps_embed() {
     };
     let stats = "/apps/0/taskStats/totalSummary/stats/counts";
     let mut lines = vec![
-        plain(web("none", "")),
-        plain(web("counts are there anyway", "&embed=apps.counts")),
-        plain(web("deployments are there anyway", "&embed=apps.deployments")),
-        plain(web("count is no value", "&embed=apps.count")),
-        plain(web("unknown values do not count", "&embed=nonsense&embed=apps.x")),
+        without_embeds(web("none", "")),
+        without_embeds(web("counts are there anyway", "&embed=apps.counts")),
+        without_embeds(web("deployments are there anyway", "&embed=apps.deployments")),
+        without_embeds(web("count is no value", "&embed=apps.count")),
+        without_embeds(web("unknown values do not count", "&embed=nonsense&embed=apps.x")),
         web("lastTaskFailure", "&embed=apps.lastTaskFailure")
             .keys(
                 "/apps/0/lastTaskFailure",
@@ -240,8 +240,8 @@ async fn get_v2_apps_id() {
 #[tokio::test]
 async fn put_v2_apps_id() {
     let put = |name, status| line(name, "PUT /v2/apps/web", status);
-    let after = |name, ask: &str, body: &str| {
-        line(name, "GET /v2/apps/web", 200).after(ask, body).is("/app/id", "/web")
+    let after = |name, request: &str, body: &str| {
+        line(name, "GET /v2/apps/web", 200).after(request, body).is("/app/id", "/web")
     };
     let locked = "App is locked by one or more deployments. Override with the option \
         '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";

@@ -18,8 +18,8 @@ pub(super) fn refused(name: &'static str, fields: Value, path: &'static str) -> 
 fn full_definition(fields: Value) -> Value {
     let mut body = json!({ "id": "/x" });
     let fields = fields.as_object().unwrap();
-    let own = ["cmd", "args", "container"].iter().any(|key| fields.contains_key(*key));
-    if !own {
+    let has_command = ["cmd", "args", "container"].iter().any(|key| fields.contains_key(*key));
+    if !has_command {
         body["cmd"] = json!("sleep 5");
     }
     body.as_object_mut().unwrap().extend(fields.clone());

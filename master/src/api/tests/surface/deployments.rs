@@ -41,13 +41,13 @@ async fn get_v2_deployments() {
 
 #[tokio::test]
 async fn delete_v2_deployments_id() {
-    let held = |query: &str| format!("DELETE /v2/deployments/{HELD}{query}");
+    let delete_held = |query: &str| format!("DELETE /v2/deployments/{HELD}{query}");
     table([
-        line("rolls back by a new one", held(""), 200).deploys(),
-        line("force=False is no force", held("?force=False"), 200).deploys(),
-        line("stops", held("?force=true"), 202).text("").header("marathon-deployment-id", ""),
-        line("stops in any case", held("?force=True"), 202).text(""),
-        line("gone", "GET /v2/deployments", 200).after(&held("?force=true"), "").text("[]"),
+        line("rolls back by a new one", delete_held(""), 200).deploys(),
+        line("force=False is no force", delete_held("?force=False"), 200).deploys(),
+        line("stops", delete_held("?force=true"), 202).text("").header("marathon-deployment-id", ""),
+        line("stops in any case", delete_held("?force=True"), 202).text(""),
+        line("gone", "GET /v2/deployments", 200).after(&delete_held("?force=true"), "").text("[]"),
         line("unknown", "DELETE /v2/deployments/nope", 404)
             .message("DeploymentPlan nope does not exist"),
         line("unknown, forced", "DELETE /v2/deployments/nope?force=true", 404)
@@ -63,15 +63,15 @@ async fn too_many_deployments_are_a_403() {
     let node = Node::start().await;
     node.edit(seed);
     node.edit(|all| {
-        let one = all.deployments.values().next().unwrap().clone();
+        let template = all.deployments.values().next().unwrap().clone();
         for number in 1..bramble_core::state_machine::DEPLOYMENTS_MAX {
             let id = DeploymentId::new(format!("d{number}"));
-            all.deployments.insert(id.clone(), Deployment { id, ..(*one).clone() }.into());
+            all.deployments.insert(id.clone(), Deployment { id, ..(*template).clone() }.into());
         }
     });
-    let answer = send(&node, "PUT /v2/apps/web", &[], r#"{"cpus":2}"#).await;
-    let message = answer.json()["message"].as_str().unwrap().to_string();
-    assert_eq!(answer.status, 403, "{message}");
+    let response = send(&node, "PUT /v2/apps/web", &[], r#"{"cpus":2}"#).await;
+    let message = response.json()["message"].as_str().unwrap().to_string();
+    assert_eq!(response.status, 403, "{message}");
     assert!(
         message.starts_with("Max number (100) of running deployments is achieved. "),
         "{message}"

@@ -144,7 +144,7 @@ async fn networks_ports_and_checks() {
         with(mesos(json!({ "portMappings": [mapping] })), json!({ "networks": two }))
     };
     let check = |check: Value| json!({ "healthChecks": [check] });
-    let named = json!({ "portDefinitions": [{ "name": "http-api" }] });
+    let named_port = json!({ "portDefinitions": [{ "name": "http-api" }] });
     table([
         refused("a name of the host", json!({ "networks": [{ "mode": "host", "name": "x" }] }), "may not have names"),
         refused("a name of the bridge", json!({ "networks": [{ "mode": "container/bridge", "name": "x" }] }), "may not have names"),
@@ -161,8 +161,8 @@ async fn networks_ports_and_checks() {
         refused("IPv6 without DOCKER", check(json!({ "protocol": "MESOS_TCP", "ipProtocol": "IPv6" })), "/healthChecks(0)/ipProtocol"),
         refused("a command of a TCP check", check(json!({ "protocol": "TCP", "command": { "value": "x" } })), "/healthChecks(0)/command"),
         refused("a check in DOCKER", json!({ "container": docker(json!({})), "check": { "exec": { "command": { "shell": "true" } } } }), r#""path":"/check""#),
-        refused("two readiness checks", with(named.clone(), json!({ "readinessChecks": [{}, {}] })), r#""path":"/readinessChecks""#),
-        made("one readiness check", with(named, json!({ "readinessChecks": [{}] })))
+        refused("two readiness checks", with(named_port.clone(), json!({ "readinessChecks": [{}, {}] })), r#""path":"/readinessChecks""#),
+        made("one readiness check", with(named_port, json!({ "readinessChecks": [{}] })))
             .is("/app/readinessChecks/0/httpStatusCodesForReady", json!([200])),
     ])
     .await;

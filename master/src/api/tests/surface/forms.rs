@@ -8,7 +8,7 @@ use std::io::Read;
 
 #[tokio::test]
 async fn every_response_has_the_common_headers() {
-    let asks = [
+    let requests = [
         ("GET /v2/apps", 200),
         ("HEAD /v2/apps", 200),
         ("GET /v2/apps/nope", 404),
@@ -16,8 +16,8 @@ async fn every_response_has_the_common_headers() {
         ("DELETE /v2/apps", 405),
         ("GET /ui/", 200),
     ];
-    table(asks.map(|(ask, status)| {
-        line("a header", ask, status)
+    table(requests.map(|(request, status)| {
+        line("a header", request, status)
             .header("cache-control", "no-cache, no-store, must-revalidate")
             .header("pragma", "no-cache")
             .header("expires", "0")
@@ -153,8 +153,8 @@ async fn allowed_origins_may_read() {
 
 async fn get_raw(node: &Node, path: &str, headers: &[(&str, &str)]) -> (http::HeaderMap, Bytes) {
     let mut client = node.tcp().await;
-    let answer = client.open("GET", path, headers, "").await;
-    let (parts, body) = answer.into_parts();
+    let response = client.open("GET", path, headers, "").await;
+    let (parts, body) = response.into_parts();
     (parts.headers, body.collect().await.unwrap().to_bytes())
 }
 
@@ -163,26 +163,26 @@ async fn large_responses_are_compressed_on_request() {
     let node = Node::start().await;
     node.edit(seed);
     let gzip = ("Accept-Encoding", "deflate, gzip");
-    let plain = node.get("/v2/apps").await;
-    assert_eq!((plain.header("content-encoding"), plain.header("vary")), ("", "Accept-Encoding"));
+    let uncompressed = node.get("/v2/apps").await;
+    assert_eq!((uncompressed.header("content-encoding"), uncompressed.header("vary")), ("", "Accept-Encoding"));
     let (headers, bytes) = get_raw(&node, "/v2/apps", &[gzip]).await;
     assert_eq!(headers["content-encoding"], "gzip");
     assert_eq!(headers["content-length"].to_str().unwrap(), bytes.len().to_string());
-    assert!(bytes.len() * 2 < plain.text.len(), "{} of {}", bytes.len(), plain.text.len());
+    assert!(bytes.len() * 2 < uncompressed.text.len(), "{} of {}", bytes.len(), uncompressed.text.len());
     let mut unpacked = String::new();
     GzDecoder::new(bytes.as_ref()).read_to_string(&mut unpacked).unwrap();
-    assert_eq!(unpacked, plain.text);
+    assert_eq!(unpacked, uncompressed.text);
     for (path, headers) in [
         ("/ping", vec![gzip]),
         ("/v2/leader", vec![gzip]),
         ("/v2/apps", vec![("Accept-Encoding", "gzip;q=0")]),
         ("/v2/apps", vec![("Accept-Encoding", "br")]),
     ] {
-        let (answered, _) = get_raw(&node, path, &headers).await;
-        assert!(!answered.contains_key("content-encoding"), "{path} {headers:?}");
+        let (response_headers, _) = get_raw(&node, path, &headers).await;
+        assert!(!response_headers.contains_key("content-encoding"), "{path} {headers:?}");
     }
     let stream = [gzip, ("Accept", "text/event-stream")];
-    let answer = node.tcp().await.open("GET", "/v2/events", &stream, "").await;
-    assert_eq!(answer.headers()["content-type"], "text/event-stream");
-    assert!(!answer.headers().contains_key("content-encoding"));
+    let response = node.tcp().await.open("GET", "/v2/events", &stream, "").await;
+    assert_eq!(response.headers()["content-type"], "text/event-stream");
+    assert!(!response.headers().contains_key("content-encoding"));
 }

@@ -7,7 +7,7 @@ const EMPTY: &str = r#"{"apps":[]}"#;
 
 #[tokio::test]
 async fn get_v2_groups() {
-    let shown = |name, query: &str, keys| {
+    let get_case = |name, query: &str, keys| {
         line(name, format!("GET /v2/groups/g{query}"), 200).keys("", keys).is("/id", "/g")
     };
     let all = "apps dependencies groups id pods version";
@@ -20,12 +20,12 @@ async fn get_v2_groups() {
             .is("/groups/0/groups/0/apps/0/id", "/g/h/idle"),
         line("a trailing slash", "GET /v2/groups/", 200).is("/id", "/"),
         line("double slashes", "GET /v2/groups//g//h/", 200).is("/id", "/g/h"),
-        shown("all by default", "", all),
-        shown("groups", "?embed=group.groups", "dependencies groups id version"),
-        shown("apps", "?embed=group.apps", "apps dependencies id version"),
-        shown("pods", "?embed=group.pods", "dependencies id pods version"),
-        shown("unknown ones do not count", "?embed=x", all),
-        shown(
+        get_case("all by default", "", all),
+        get_case("groups", "?embed=group.groups", "dependencies groups id version"),
+        get_case("apps", "?embed=group.apps", "apps dependencies id version"),
+        get_case("pods", "?embed=group.pods", "dependencies id pods version"),
+        get_case("unknown ones do not count", "?embed=x", all),
+        get_case(
             "of the apps",
             "?embed=group.apps&embed=group.apps.tasks",
             "apps dependencies id version",
@@ -96,14 +96,14 @@ async fn post_v2_groups() {
 #[tokio::test]
 async fn put_v2_groups() {
     let put = |name, path: &str, status| line(name, format!("PUT /v2/groups{path}"), status);
-    let one = json!({ "apps": [{ "id": "one", "cmd": "sleep 5" }] });
-    let alone = "not allowed in conjunction with other properties.";
+    let one_app = json!({ "apps": [{ "id": "one", "cmd": "sleep 5" }] });
+    let exclusive_error = "not allowed in conjunction with other properties.";
     table([
-        put("creates", "/new", 200).body(&one).deploys(),
+        put("creates", "/new", 200).body(&one_app).deploys(),
         put("the root", "?force=True", 200).body(r#"{"groups":[]}"#).deploys(),
-        put("replaces", "/g", 200).body(&one).deploys(),
+        put("replaces", "/g", 200).body(&one_app).deploys(),
         line("children left out are gone", "GET /v2/groups/g/apps", 200)
-            .after("PUT /v2/groups/g", &one)
+            .after("PUT /v2/groups/g", &one_app)
             .is("/0/id", "/g/h/idle")
             .is("/1/id", "/g/one")
             .lacks("/2"),
@@ -115,18 +115,18 @@ async fn put_v2_groups() {
         line("scaled", "GET /v2/apps/g/db", 200)
             .after("PUT /v2/groups/g", r#"{"scaleBy":1.2}"#)
             .is("/app/instances", 3),
-        put("scaleBy alone", "/g", 422).body(r#"{"scaleBy":2,"apps":[]}"#).part(alone),
+        put("scaleBy alone", "/g", 422).body(r#"{"scaleBy":2,"apps":[]}"#).part(exclusive_error),
         put("version alone", "/g", 422)
             .body(r#"{"version":"2015-01-01T00:00:00.000Z","apps":[]}"#)
-            .part(alone),
+            .part(exclusive_error),
         put("an unknown version", "/g", 422).body(r#"{"version":"2015-01-01T00:00:00.000Z"}"#),
         put("dryRun", "/new?dryRun=TRUE", 200)
-            .body(&one)
+            .body(&one_app)
             .keys("", "steps")
             .is("/steps/0/actions/0", json!({ "action": "StartApplication", "app": "/new/one" }))
             .header("marathon-deployment-id", ""),
         line("dryRun changes nothing", "GET /v2/groups/new", 404)
-            .after("PUT /v2/groups/new?dryRun=true", &one),
+            .after("PUT /v2/groups/new?dryRun=true", &one_app),
         put("locked", "", 409)
             .body(r#"{"apps":[]}"#)
             .is("/deployments/0/id", HELD)

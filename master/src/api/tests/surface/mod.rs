@@ -43,12 +43,12 @@ enum Expectation {
     Header(&'static str, String),
 }
 
-/// `ask` is `METHOD PATH`.
-fn line(name: &'static str, ask: impl Into<String>, status: u16) -> Line {
+/// `request` is `METHOD PATH`.
+fn line(name: &'static str, request: impl Into<String>, status: u16) -> Line {
     Line {
         name,
         before: Vec::new(),
-        ask: ask.into(),
+        ask: request.into(),
         headers: Vec::new(),
         body: String::new(),
         status,
@@ -63,8 +63,8 @@ impl Line {
     }
 
     /// Adds a setup request that is sent first and must succeed.
-    fn after(mut self, ask: &str, body: impl ToString) -> Self {
-        self.before.push((ask.into(), body.to_string()));
+    fn after(mut self, request: &str, body: impl ToString) -> Self {
+        self.before.push((request.into(), body.to_string()));
         self
     }
 
@@ -130,25 +130,25 @@ async fn table_on(setup: impl Fn() -> Setup, lines: impl IntoIterator<Item = Lin
     for line in lines {
         let node = Node::set_up(setup()).await;
         node.edit(seed);
-        for (ask, body) in &line.before {
-            let answer = send(&node, ask, &[], body).await;
-            assert!(answer.status < 300, "{}: {ask}: {}", line.name, answer.text);
+        for (request, body) in &line.before {
+            let response = send(&node, request, &[], body).await;
+            assert!(response.status < 300, "{}: {request}: {}", line.name, response.text);
         }
-        let answer = send(&node, &line.ask, &line.headers, &line.body).await;
-        let mut told = |what: String| {
-            wrong.push(format!("{} ({}): {what}\n    {}", line.name, line.ask, answer.text));
+        let response = send(&node, &line.ask, &line.headers, &line.body).await;
+        let mut report = |what: String| {
+            wrong.push(format!("{} ({}): {what}\n    {}", line.name, line.ask, response.text));
         };
-        if answer.status != line.status {
-            told(format!("status {} instead of {}", answer.status, line.status));
+        if response.status != line.status {
+            report(format!("status {} instead of {}", response.status, line.status));
             continue;
         }
-        line.wants.iter().filter_map(|want| want.mismatch(&answer)).for_each(&mut told);
+        line.wants.iter().filter_map(|want| want.mismatch(&response)).for_each(&mut report);
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-async fn send(node: &Node, ask: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
-    let (method, path) = ask.split_once(' ').unwrap();
+async fn send(node: &Node, request: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
+    let (method, path) = request.split_once(' ').unwrap();
     let mut all = headers.to_vec();
     if !body.is_empty() && !headers.iter().any(|(name, _)| *name == "Content-Type") {
         all.push(("Content-Type", "application/json"));
@@ -157,8 +157,8 @@ async fn send(node: &Node, ask: &str, headers: &[(&str, &str)], body: &str) -> T
 }
 
 impl Expectation {
-    fn mismatch(&self, answer: &TestResponse) -> Option<String> {
-        let json = || serde_json::from_str::<Value>(&answer.text).unwrap_or_default();
+    fn mismatch(&self, response: &TestResponse) -> Option<String> {
+        let json = || serde_json::from_str::<Value>(&response.text).unwrap_or_default();
         match self {
             Expectation::Is(pointer, want) => {
                 let got = json().pointer(pointer).cloned();
@@ -185,13 +185,13 @@ impl Expectation {
                 (got != want).then(|| format!("{pointer} has the keys {got:?}, not {want:?}"))
             }
             Expectation::Text(want) => {
-                (answer.text != *want).then(|| format!("the body is not {want}"))
+                (response.text != *want).then(|| format!("the body is not {want}"))
             }
             Expectation::Part(part) => {
-                (!answer.text.contains(part)).then(|| format!("{part:?} is not in the body"))
+                (!response.text.contains(part)).then(|| format!("{part:?} is not in the body"))
             }
             Expectation::Header(name, want) => {
-                let got = answer.header(name);
+                let got = response.header(name);
                 let same = if want == UUID { got.len() == 36 } else { got == want };
                 (!same).then(|| format!("the header {name} is {got:?} instead of {want:?}"))
             }

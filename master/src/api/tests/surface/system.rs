@@ -122,9 +122,9 @@ async fn logging() {
     .await;
     let node = Node::start().await;
     send(&node, "POST /logging", &[], changed).await;
-    let asked = node.levels.0.lock().unwrap().clone();
+    let requested = node.levels.0.lock().unwrap().clone();
     let half_a_minute = Some(Duration::from_secs(30));
-    assert_eq!(asked, [("ROOT".to_string(), LogLevel::Debug, half_a_minute)]);
+    assert_eq!(requested, [("ROOT".to_string(), LogLevel::Debug, half_a_minute)]);
 }
 
 #[tokio::test]
@@ -152,23 +152,23 @@ async fn v2_plugins_config_and_pages() {
 async fn help_lists_only_existing_endpoints() {
     let node = Node::start().await;
     let help = node.get("/help").await.text;
-    let mut named = 0;
+    let mut listed = 0;
     for (methods, path) in help.lines().filter_map(|line| line.split_once('/')) {
         let path = format!("/{}", path.replace(['{', '}'], ""));
         for method in methods.split_whitespace() {
             let stream = [("Accept", "text/event-stream, application/json")];
-            let answer = node.tcp().await.open(method, &path, &stream, "").await;
-            let status = answer.status().as_u16();
+            let response = node.tcp().await.open(method, &path, &stream, "").await;
+            let status = response.status().as_u16();
             assert_ne!(status, 405, "{method} {path}");
             if status == 404 {
-                let body = http_body_util::BodyExt::collect(answer.into_body()).await.unwrap();
+                let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap();
                 let text = String::from_utf8(body.to_bytes().to_vec()).unwrap();
                 assert!(!text.contains("URI not found"), "{method} {path}");
             }
-            named += 1;
+            listed += 1;
         }
     }
-    assert!(named > 60, "{named}");
+    assert!(listed > 60, "{listed}");
 }
 
 /// A multipart body with the bytes `abc`.
@@ -187,20 +187,20 @@ async fn v2_artifacts_without_a_store() {
     let off = "the artifact store is disabled on this node; start bramble with --artifact-store \
          (for a node booted from a bramble image: `bramble-image configure CARD --set \
          artifact-store=true`)";
-    let asks = [
+    let requests = [
         "POST /v2/artifacts",
         "PUT /v2/artifacts/a",
         "GET /v2/artifacts/a",
         "DELETE /v2/artifacts/a/b",
     ];
-    table(asks.map(|ask| line("no store", ask, 404).message(off))).await;
+    table(requests.map(|request| line("no store", request, 404).message(off))).await;
 }
 
 #[tokio::test]
 async fn v2_artifacts() {
     let keeps = || Setup { artifact_store: true, ..Setup::default() };
-    let put = |name, ask: &'static str, status| {
-        line(name, ask, status).with(FORM.0, FORM.1).body(upload("file", "a b.txt"))
+    let put = |name, request: &'static str, status| {
+        line(name, request, status).with(FORM.0, FORM.1).body(upload("file", "a b.txt"))
     };
     table_on(
         keeps,
@@ -231,14 +231,14 @@ async fn v2_artifacts() {
     .await;
     let node = Node::set_up(keeps()).await;
     for status in [201, 200] {
-        let answer = send(&node, "PUT /v2/artifacts/x/y", &[FORM], &upload("file", "z")).await;
-        assert_eq!((answer.status, answer.text.as_str()), (status, ""));
+        let response = send(&node, "PUT /v2/artifacts/x/y", &[FORM], &upload("file", "z")).await;
+        assert_eq!((response.status, response.text.as_str()), (status, ""));
     }
     for (method, text) in [("GET", "abc"), ("HEAD", "")] {
-        let answer = send(&node, &format!("{method} /v2/artifacts/x/y"), &[], "").await;
-        assert_eq!((answer.status, answer.text.as_str()), (200, text));
-        assert_eq!(answer.header("content-length"), "3");
-        assert_eq!(answer.header("content-type"), "application/octet-stream");
+        let response = send(&node, &format!("{method} /v2/artifacts/x/y"), &[], "").await;
+        assert_eq!((response.status, response.text.as_str()), (200, text));
+        assert_eq!(response.header("content-length"), "3");
+        assert_eq!(response.header("content-type"), "application/octet-stream");
     }
     assert_eq!(send(&node, "DELETE /v2/artifacts/x/y", &[], "").await.status, 200);
     assert_eq!(node.get("/v2/artifacts/x/y").await.status, 404);

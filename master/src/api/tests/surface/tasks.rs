@@ -100,8 +100,8 @@ async fn text_of_every_kind_of_port() {
     let want = "web\t10001\tnode1:31000\tnode1:31000\t\n\
         web\t10002\t\n\
         web\t10003\t\n";
-    let answer = send(&node, "GET /v2/apps/web/tasks", &[("Accept", "text/plain")], "").await;
-    assert_eq!(answer.text, want);
+    let response = send(&node, "GET /v2/apps/web/tasks", &[("Accept", "text/plain")], "").await;
+    assert_eq!(response.text, want);
 }
 
 const BOTH: &str = "You cannot use scale and wipe at the same time.";
@@ -144,12 +144,12 @@ async fn delete_v2_apps_id_tasks() {
 async fn delete_v2_apps_id_tasks_task() {
     let kill =
         |name, rest: &str, status| line(name, format!("DELETE /v2/apps/web/tasks/{rest}"), status);
-    let one = |query: &str| format!("{WEB_ONE}{query}");
+    let task_path = |query: &str| format!("{WEB_ONE}{query}");
     table([
-        kill("one", &one(""), 200).keys("", "task").is("/task/id", WEB_ONE),
-        kill("wipe", &one("?wipe=true"), 200).is("/task/id", WEB_ONE),
-        kill("scale", &one("?scale=true"), 200).deploys(),
-        kill("scale and wipe", &one("?scale=true&wipe=true"), 400).message(BOTH),
+        kill("one", &task_path(""), 200).keys("", "task").is("/task/id", WEB_ONE),
+        kill("wipe", &task_path("?wipe=true"), 200).is("/task/id", WEB_ONE),
+        kill("scale", &task_path("?scale=true"), 200).deploys(),
+        kill("scale and wipe", &task_path("?scale=true&wipe=true"), 400).message(BOTH),
         kill("an unknown task", "x.1", 404).message("Task 'x.1' does not exist"),
         line("of another app", format!("DELETE /v2/apps/busy/tasks/{WEB_ONE}"), 404)
             .part("does not exist"),

@@ -25,7 +25,7 @@ fn collect_type_errors(at: &str, value: &Value, found: &mut Vec<String>) {
         Value::Object(fields) => {
             for (key, value) in fields {
                 let at = format!("{at}/{key}");
-                let has = |list: &str| list.split_whitespace().any(|known| known == key);
+                let has = |list: &str| list.split_whitespace().any(|candidate| candidate == key);
                 // The keys in these maps are chosen by users.
                 let of_user =
                     ["env", "labels"].iter().any(|map| at.ends_with(&format!("{map}/{key}")));
@@ -46,7 +46,7 @@ fn collect_type_errors(at: &str, value: &Value, found: &mut Vec<String>) {
                 collect_type_errors(&at, value, found);
             }
         }
-        Value::Array(all) => all.iter().for_each(|one| collect_type_errors(at, one, found)),
+        Value::Array(all) => all.iter().for_each(|item| collect_type_errors(at, item, found)),
         _ => {}
     }
 }
@@ -66,9 +66,9 @@ async fn every_key_has_its_type() {
         "/v2/deployments",
         "/v2/queue",
     ] {
-        let answer = node.get(path).await;
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text);
-        collect_type_errors(path, &answer.json(), &mut found);
+        let response = node.get(path).await;
+        assert_eq!(response.status, 200, "{path}: {}", response.text);
+        collect_type_errors(path, &response.json(), &mut found);
     }
     assert_eq!(found, [""; 0]);
 }
