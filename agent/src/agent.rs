@@ -154,12 +154,12 @@ impl AgentHandle {
 
     /// Returns the number of non-terminal tasks.
     pub fn running(&self) -> usize {
-        self.reconciling.roster.active_count()
+        self.reconciling.task_states.active_count()
     }
 
     /// Returns whether any task holds a lease, and so may run only while a master is reachable.
     pub fn has_leases(&self) -> bool {
-        self.reconciling.held.borrow().leased
+        self.reconciling.allocated.borrow().leased
     }
 }
 
@@ -225,7 +225,7 @@ impl Agent {
         if let Some(subnet) = network.subnet().await {
             gateway.serve_bridge(subnet.gateway(), subnet.prefix());
         }
-        let task_states = Arc::clone(&reconciling.roster);
+        let task_states = Arc::clone(&reconciling.task_states);
         let peers = PeerServer::new(Arc::clone(&images), record.name.clone());
         let meter = UsageMeter {
             runtime: runtime.clone(),
@@ -243,7 +243,7 @@ impl Agent {
             images,
             sandboxes,
             volumes,
-            roster: task_states,
+            task_states,
             system: InitClient::new(&config.data_dir),
             endpoint: OnceLock::new(),
         });
@@ -279,7 +279,12 @@ impl Agent {
 
     /// Runs the agent until `shutdown` is cancelled, whether or not there is a leader. Missing images
     /// are requested from other nodes over `links`.
-    pub async fn serve(self, endpoint: Arc<Endpoint>, links: Arc<Links>, shutdown: CancellationToken) {
+    pub async fn serve(
+        self,
+        endpoint: Arc<Endpoint>,
+        links: Arc<Links>,
+        shutdown: CancellationToken,
+    ) {
         let Agent {
             record: agent,
             reconciling,
@@ -297,7 +302,7 @@ impl Agent {
             executable,
             HostState {
                 reach: reach.subscribe(),
-                held: reconciling.held.clone(),
+                allocated: reconciling.allocated.clone(),
                 published: network.published(),
                 runtime: streams.runtime.clone(),
             },
@@ -310,7 +315,7 @@ impl Agent {
             gateway: gateway.clone(),
             runtime: streams.runtime.clone(),
             volumes: streams.volumes.clone(),
-            held: reconciling.held.clone(),
+            allocated: reconciling.allocated.clone(),
             damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
             run_dir: streams.meter.run_dir.clone(),
@@ -438,7 +443,7 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
     let forbidden = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
-    Withheld { ports: config.own_ports.clone(), forbids: forbidden }
+    Withheld { ports: config.own_ports.clone(), denied: forbidden }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.

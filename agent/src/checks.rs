@@ -46,7 +46,7 @@ pub enum CheckEvent {
 /// The running checks of one task. Dropping this value stops them.
 pub struct Checks {
     definitions: Vec<HealthCheck>,
-    healths: Vec<CheckHealth>,
+    health: Vec<CheckHealth>,
     /// The last reported state.
     reported: ProbeReport,
     running_since_ms: u64,
@@ -102,8 +102,8 @@ impl Checks {
         let running_since_ms = resumed.running_since_ms;
         Self {
             definitions,
-            healths,
-            reported: reported,
+            health: healths,
+            reported,
             running_since_ms,
             results,
             probing: JoinSet::new(),
@@ -153,15 +153,15 @@ impl Checks {
             }
             ProbeResult::Check(result) => self.reported.check.replace(result) != Some(result),
         };
-        let healthy = overall(&self.healths);
+        let healthy = overall(&self.health);
         changed.then(|| CheckEvent::Changed { healthy, probes: self.reported.clone() })
     }
 
     /// Returns whether the health check's state changed, or `None` if the task must be killed.
     fn count_health(&mut self, index: usize, outcome: Outcome, running_ms: u64) -> Option<bool> {
-        let (health, check) = (self.healths[index], &self.definitions[index]);
+        let (health, check) = (self.health[index], &self.definitions[index]);
         let observed = observe(health, check, running_ms, outcome.probed);
-        self.healths[index] = observed.health;
+        self.health[index] = observed.health;
         if observed.kill {
             return None;
         }

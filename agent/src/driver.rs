@@ -342,7 +342,9 @@ impl ContainerDriver {
         claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
         let hardware = self.hardware.borrow().clone();
         let found = requested.iter().map(|device| match hardware.device(&device.held.key) {
-            Some(local) => Ok(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() }),
+            Some(local) => {
+                Ok(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() })
+            }
             None => Err(TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id))),
         });
         found.collect()

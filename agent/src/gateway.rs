@@ -87,7 +87,7 @@ struct NumberedTable {
 pub struct HostState {
     /// The address at which other nodes reach this node.
     pub reach: watch::Receiver<AdvertisedAddress>,
-    pub held: watch::Receiver<Allocated>,
+    pub allocated: watch::Receiver<Allocated>,
     pub published: watch::Receiver<PortMaps>,
     pub runtime: Runtime,
 }
@@ -97,7 +97,7 @@ pub struct HostState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct DnsListeners {
     at: BTreeSet<IpAddr>,
-    taken: BTreeSet<IpAddr>,
+    in_use: BTreeSet<IpAddr>,
 }
 
 impl Gateway {
@@ -190,9 +190,10 @@ impl Gateway {
         self.serve_bridge(address, prefix);
         let (mut listens, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
         let settled =
-            listens.wait_for(|listens| listens.at.contains(&ip) || listens.taken.contains(&ip));
+            listens.wait_for(|listens| listens.at.contains(&ip) || listens.in_use.contains(&ip));
         let settled = timeout(READY_TIMEOUT, settled).await;
-        let listening = settled.is_ok_and(|settled| settled.is_ok_and(|listens| listens.at.contains(&ip)));
+        let listening =
+            settled.is_ok_and(|settled| settled.is_ok_and(|listens| listens.at.contains(&ip)));
         listening.then_some(address)
     }
 
@@ -270,7 +271,7 @@ impl Gateway {
 
     /// Sends every configuration change to the gateway until it exits.
     async fn send_updates(&self, stream: UnixStream, around: &mut HostState) -> io::Result<()> {
-        let HostState { reach, held: allocated, published, runtime } = around;
+        let HostState { reach, allocated, published, runtime } = around;
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
@@ -283,12 +284,12 @@ impl Gateway {
             let mut last_in_use = Vec::new();
             while let Ok(Some(message)) = read_frame::<FromGateway>(&mut receive).await {
                 let (at, in_use) = match message {
-                    FromGateway::Listens { at, taken: in_use } => (at, in_use),
+                    FromGateway::Listening { at, in_use } => (at, in_use),
                     FromGateway::Occupied(ports) => {
                         self.occupied.send_replace(ports);
                         continue;
                     }
-                    FromGateway::Serves(number) => {
+                    FromGateway::TableApplied(number) => {
                         self.applied_table.send_replace(number);
                         continue;
                     }
@@ -296,13 +297,15 @@ impl Gateway {
                         self.alert.send_replace(alert);
                         continue;
                     }
-                    FromGateway::HandsOver(_) | FromGateway::Knows(_) | FromGateway::Traffic(_) => {
+                    FromGateway::HandoverSockets(_)
+                    | FromGateway::HandoverState(_)
+                    | FromGateway::Traffic(_) => {
                         continue;
                     }
                 };
                 let taken_now = in_use.iter().copied().collect();
                 self.dns_listeners
-                    .send_replace(DnsListeners { at: at.into_iter().collect(), taken: taken_now });
+                    .send_replace(DnsListeners { at: at.into_iter().collect(), in_use: taken_now });
                 if in_use != last_in_use && !in_use.is_empty() {
                     tracing::info!(addresses = ?in_use, "port 53 is in use by another process, not serving DNS on these \
                          addresses");
@@ -331,7 +334,7 @@ impl Gateway {
                 &published.borrow_and_update(),
             );
             if told_machine.as_ref() != Some(&host_config) {
-                let message = ToGateway::Machine(host_config.clone());
+                let message = ToGateway::Network(host_config.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
                 told_machine = Some(host_config);
             }
@@ -343,12 +346,13 @@ impl Gateway {
             }
             let yields = allocated.borrow_and_update().ports.contains(&DNS_PORT);
             self.yields_dns_port.send_replace(yields);
-            let (subnet, node_ip) = (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
+            let (subnet, node_ip) =
+                (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
             let silent = yields || self.dns_access == DnsAccess::Off;
             let names =
                 if silent { Vec::new() } else { dns_addresses(self.dns_access, subnet, &node_ip) };
             if told_names.as_ref() != Some(&names) {
-                let message = ToGateway::Names(names.clone());
+                let message = ToGateway::DnsListeners(names.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
                 told_names = Some(names);
             }
@@ -383,7 +387,7 @@ impl Gateway {
             reach: reach.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
             published: published.collect(),
-            held: allocated,
+            task_ports: allocated,
         }
     }
 
@@ -430,7 +434,7 @@ fn nft_identifier(name: &str) -> String {
 /// allowed, can resolve only cluster names.
 fn dns_addresses(whom: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
     let local_listener =
-        |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Near(prefix) };
+        |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Subnet(prefix) };
     let mut names = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
     names.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
     let node_ip = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());

@@ -26,7 +26,7 @@ pub(crate) struct HostMonitor {
     pub gateway: Gateway,
     pub runtime: Runtime,
     pub volumes: Volumes,
-    pub held: watch::Receiver<Allocated>,
+    pub allocated: watch::Receiver<Allocated>,
     /// The directory to which a damaged ledger is moved.
     pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,
@@ -44,7 +44,7 @@ impl HostMonitor {
         let alert = |kind, detail| HostAlert { kind, detail, command: String::new() };
         let missing = self.volumes.missing().into_iter();
         let missing = missing.map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
-        let lost = self.held.borrow().generation == 0 && self.damaged_ledger.exists();
+        let lost = self.allocated.borrow().generation == 0 && self.damaged_ledger.exists();
         let path = self.damaged_ledger.display().to_string();
         missing.chain(lost.then(|| alert(HostAlertKind::LedgerLost, path))).collect()
     }

@@ -54,7 +54,10 @@ pub struct Inventory {
 ///
 /// # Errors
 /// `/proc` or the file system of `data_dir` cannot be read.
-pub fn measure(data_dir: &Path, overrides: &ResourceOverrides) -> Result<Inventory, InventoryError> {
+pub fn measure(
+    data_dir: &Path,
+    overrides: &ResourceOverrides,
+) -> Result<Inventory, InventoryError> {
     let mem_bytes = match overrides.mem_bytes {
         Some(bytes) => bytes,
         None => allocatable(total_memory(Path::new("/proc/meminfo"))?, SYSTEM_MEM_BYTES_MAX),

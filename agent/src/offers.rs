@@ -16,7 +16,7 @@ pub struct Withheld {
     /// Ports that the node itself listens on.
     pub ports: Vec<u16>,
     /// Permissions that the node's owner has not granted.
-    pub forbids: BTreeSet<Permission>,
+    pub denied: BTreeSet<Permission>,
 }
 
 /// Creates the offers of one session.
@@ -73,7 +73,7 @@ impl Offers {
             id: self.last_sent.as_ref().map_or_else(String::new, |last_sent| last_sent.id.clone()),
             agent_id: self.agent.id.clone(),
             hostname: self.agent.name.clone(),
-            free: self.agent.total.minus(&allocated.taken),
+            free: self.agent.total.minus(&allocated.used),
             ports,
             attributes: self.agent.attributes.clone(),
             roles: <_>::default(),
@@ -82,8 +82,8 @@ impl Offers {
             vitals: self.hardware.vitals.clone(),
             own_ports: self.withheld.ports.clone(),
             occupied_ports: self.occupied_services.clone(),
-            forbids: self.withheld.forbids.clone(),
-            knows_jobs: true,
+            denied: self.withheld.denied.clone(),
+            supports_jobs: true,
         };
         offer.mark_devices(&allocated.devices, true);
         if self.last_sent.as_ref() == Some(&offer) {
@@ -122,7 +122,7 @@ mod tests {
                 reachable: true,
                 reach: <_>::default(),
             },
-            &Withheld { ports: vec![8080], forbids: <_>::default() },
+            &Withheld { ports: vec![8080], denied: <_>::default() },
         )
     }
 
@@ -137,7 +137,7 @@ mod tests {
         allocated.generation = 1;
         let second = offers.next(&allocated).expect("a generation is something new");
         assert_eq!((second.id.as_str(), second.generation), ("n1-O2", 1));
-        allocated.taken.cpus_milli = 1500;
+        allocated.used.cpus_milli = 1500;
         allocated.ports = vec![31_000, 80];
         let third = offers.next(&allocated).expect("less is free");
         assert_eq!((third.free.cpus_milli, third.ports), (0, vec![range(31_001, 31_009)]));

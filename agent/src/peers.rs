@@ -109,7 +109,8 @@ impl PeerServer {
         local_streams: Option<Arc<Streams>>,
     ) -> Result<(), PeerError> {
         // Requests from this node to itself have the same size limit as requests from the leader.
-        let bytes_max = if local_streams.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
+        let bytes_max =
+            if local_streams.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
         let request = read_frame_within(&mut receive, bytes_max);
         let request =
             match timeout(REQUEST_TIMEOUT, request).await.map_err(|_| PeerError::Timeout)? {
@@ -134,13 +135,11 @@ impl PeerServer {
                 drop(permit);
                 sent
             }
-            (PeerRequest::Machine(request), Some(streams)) => {
+            (PeerRequest::Node(request), Some(streams)) => {
                 Ok(streams.handle_request(request, send, receive).await?)
             }
             // Only this node may send such requests here; masters use the agent's session.
-            (PeerRequest::Machine(_), None) => {
-                Ok(write_frame(send, &PeerReply::NotUnderstood).await?)
-            }
+            (PeerRequest::Node(_), None) => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
         }
     }
 }

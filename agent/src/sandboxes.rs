@@ -178,8 +178,8 @@ impl Sandboxes {
             // If the clock was set back, ages are negative; they count as zero.
             let age = now.duration_since(changed).unwrap_or_default();
             let old = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
-            let is_latest =
-                owners.len() < OWNERS_MAX && owner(&path).is_some_and(|owner_id| owners.insert(owner_id));
+            let is_latest = owners.len() < OWNERS_MAX
+                && owner(&path).is_some_and(|owner_id| owners.insert(owner_id));
             if (count < RETAINED_MAX || is_latest) && !old {
                 bytes = bytes.saturating_add(bytes_in(&path));
                 if bytes <= RETAINED_BYTES_MAX {
@@ -206,7 +206,9 @@ impl Sandboxes {
     ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
         let young = {
             let mut created_at = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
-            created_at.retain(|_, created_at| at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD);
+            created_at.retain(|_, created_at| {
+                at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD
+            });
             created_at.clone()
         };
         let is_retained = |name: TaskId| keep.contains(&name) || young.contains_key(&name);

@@ -204,7 +204,11 @@ mod tests {
         for values in [&[("db", &b"new"[..])][..], &[]] {
             let mut again = set(vec![with(&[("db", env("DB"))])], values);
             safe.seal_assignments(&mut again, &current).expect("takes");
-            assert_eq!(again.put[0], **current.values().next().expect("one"), "not even sealed anew");
+            assert_eq!(
+                again.put[0],
+                **current.values().next().expect("one"),
+                "not even sealed anew"
+            );
         }
     }
 

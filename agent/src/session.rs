@@ -158,7 +158,7 @@ pub(crate) async fn maintain(
 /// Stops all tasks, because the cluster has replaced them elsewhere or they belong to another node.
 async fn handle_dismissal(endpoint: &Endpoint, speaker: &SessionContext, dismissal: Dismissal) {
     endpoint.set_dismissal(Some(dismissal));
-    let generation = speaker.reconciling.held.borrow().generation;
+    let generation = speaker.reconciling.allocated.borrow().generation;
     let nothing = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
     if let Err(error) = speaker.reconciling.apply_assignments(nothing).await {
         tracing::error!(%error, "failed to stop this node's tasks");
@@ -231,7 +231,8 @@ async fn session(
         others.map(|other| other.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
-    agent.reach = address::advertised_address(advertised, &peer_addresses(), &speaker.reach.borrow());
+    agent.reach =
+        address::advertised_address(advertised, &peer_addresses(), &speaker.reach.borrow());
     speaker.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
@@ -250,7 +251,9 @@ async fn session(
     let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
         speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
-    let detect = |previous: &AdvertisedAddress| address::advertised_address(advertised, &peer_addresses(), previous);
+    let detect = |previous: &AdvertisedAddress| {
+        address::advertised_address(advertised, &peer_addresses(), previous)
+    };
     let reach = Some(&detect as messages::DetectAddress<'_>);
     speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);

@@ -49,7 +49,7 @@ pub struct Streams {
     pub images: Arc<Images>,
     pub sandboxes: Sandboxes,
     pub volumes: Volumes,
-    pub roster: Arc<TaskStates>,
+    pub task_states: Arc<TaskStates>,
     pub system: InitClient,
     pub meter: UsageMeter,
     /// Used to find other nodes; set before streams are served.
@@ -92,7 +92,7 @@ impl Streams {
                 let log_request =
                     logs::LogRequest { task_id, name, follow, tail_lines, since, timestamps };
                 let reader_left = send.stopped();
-                let serve = logs::serve(&self.sandboxes, &self.roster, log_request, send);
+                let serve = logs::serve(&self.sandboxes, &self.task_states, log_request, send);
                 tokio::select! {
                     served = serve => served,
                     // The reader has closed its end.
@@ -177,7 +177,9 @@ impl Streams {
             StreamRequest::Probe(observation) => {
                 write_frame(send, &StreamReply::Ready).await?;
                 let result = match self.endpoint.get() {
-                    Some(endpoint) => probe(endpoint, &observation.node_id, &observation.addresses).await,
+                    Some(endpoint) => {
+                        probe(endpoint, &observation.node_id, &observation.addresses).await
+                    }
                     None => NodeProbeResult::Unknown,
                 };
                 Ok(write_frame(send, &result).await?)

@@ -115,7 +115,10 @@ mod tests {
             std::fs::remove_file(other).expect("removes");
             let before = std::fs::read(existing).expect("reads");
             let error = new("home", &out).expect_err("refused").to_string();
-            assert!(error.contains(&existing.display().to_string()) && error.contains("NAME"), "{error}");
+            assert!(
+                error.contains(&existing.display().to_string()) && error.contains("NAME"),
+                "{error}"
+            );
             assert!(!other.exists() && std::fs::read(existing).expect("reads") == before);
             std::fs::write(other, &before).expect("writes");
         }

@@ -194,7 +194,7 @@ pub struct NodeConfig {
     /// The name was not set by the user and defaults to the hostname.
     pub default_name: bool,
     pub token: Option<JoinToken>,
-    pub founding: Option<PathBuf>,
+    pub bootstrap_file: Option<PathBuf>,
     pub join: Option<String>,
     pub advertise_host: Option<String>,
     pub default_network_name: Option<String>,
@@ -225,8 +225,7 @@ pub struct NodeConfig {
 /// still accepted, so the same flags work with every command.
 pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
-    let runs =
-        KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
+    let runs = KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
     arg.hide(runs || key == "no-rebalance")
 }
 
@@ -283,7 +282,9 @@ impl Settings {
         file: &toml::Table,
         path: &str,
     ) -> Result<Self> {
-        if let Some(unknown) = file.keys().find(|key| !KEYS.iter().any(|(known_key, _)| known_key == key)) {
+        if let Some(unknown) =
+            file.keys().find(|key| !KEYS.iter().any(|(known_key, _)| known_key == key))
+        {
             bail!("{path}: unknown key {unknown:?}; `bramble up --print-config` lists the keys");
         }
         let mut values = BTreeMap::new();
@@ -345,7 +346,9 @@ impl Settings {
             "" => default_cgroup_parent(&data_dir),
             parent if parent.starts_with('/') && !parent.contains("..") => parent.to_string(),
             parent => {
-                bail!("invalid cgroup-parent {parent:?}: expected an absolute path such as /bramble")
+                bail!(
+                    "invalid cgroup-parent {parent:?}: expected an absolute path such as /bramble"
+                )
             }
         };
         Ok(NodeConfig {
@@ -360,7 +363,7 @@ impl Settings {
             name: self.name()?,
             default_name: self.get("name").is_empty(),
             token: self.token()?,
-            founding: (!self.get("founding").is_empty()).then(|| self.get("founding").into()),
+            bootstrap_file: (!self.get("founding").is_empty()).then(|| self.get("founding").into()),
             join: (!self.get("join").is_empty()).then(|| self.get("join").to_string()),
             advertise_host: self.read("advertise-host", parse_host)?,
             default_network_name: Some(self.get("default-network-name").to_string())
@@ -558,7 +561,8 @@ fn read_file(explicit_path: Option<&Path>) -> Result<(toml::Table, String)> {
     let display_path = path.display().to_string();
     match std::fs::read(path) {
         Ok(bytes) => {
-            let text = text::read(&bytes).with_context(|| format!("failed to read {display_path}"))?;
+            let text =
+                text::read(&bytes).with_context(|| format!("failed to read {display_path}"))?;
             let table = text.parse().with_context(|| format!("failed to parse {display_path}"))?;
             Ok((table, display_path))
         }

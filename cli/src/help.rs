@@ -55,7 +55,9 @@ mod tests {
     use clap::{Arg, CommandFactory};
 
     fn visible(command: &Command) -> impl Iterator<Item = &Command> {
-        command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set() && subcommand.get_name() != "help")
+        command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set() && subcommand.get_name() != "help")
     }
 
     #[test]
@@ -121,9 +123,9 @@ mod tests {
         );
         for (heading, commands) in groups(&root) {
             page += &format!("\n## {heading}\n");
-            page.extend(
-                commands.iter().map(|subcommand| section(subcommand, &format!("bramble {}", subcommand.get_name()))),
-            );
+            page.extend(commands.iter().map(|subcommand| {
+                section(subcommand, &format!("bramble {}", subcommand.get_name()))
+            }));
         }
         bramble_golden::check_generated("docs/reference/cli.md", &page);
     }

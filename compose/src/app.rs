@@ -101,7 +101,8 @@ impl AppDraft {
     /// cluster. The key includes a file's directories, because other files may have the same base
     /// name.
     pub(crate) fn secret(&mut self, name: &str) -> (String, String) {
-        let sanitize = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
+        let sanitize =
+            |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
         let parts =
             name.split(['/', '\\']).filter(|part| !part.contains(['$', '%', '~', '<', ':']));
         let parts = parts.map(|part| part.trim_start_matches('.').chars().map(sanitize).collect());
@@ -148,7 +149,8 @@ impl AppDraft {
     /// Returns whether two tasks would conflict over a host port, a device or writable files, so
     /// that the old task must stop before a new one starts.
     fn needs_stop_before_start(&self) -> bool {
-        let fixed = self.port_mappings.iter().any(|mapping| mapping.host.is_some_and(|port| port != 0));
+        let fixed =
+            self.port_mappings.iter().any(|mapping| mapping.host.is_some_and(|port| port != 0));
         let writes = |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
         let device = self.parameters.iter().any(|(name, _)| name == "device");
         self.host_network || fixed || device || self.volumes.values().any(writes)

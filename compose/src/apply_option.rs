@@ -28,7 +28,8 @@ impl AppDraft {
             Some(Handling::NoOp) => return Ok(()),
             Some(Handling::Unsupported(instead)) => {
                 let value = if value == "true" { "" } else { value };
-                self.notes.add(format!("{location} {value}").trim_end().to_string() + ": " + instead);
+                self.notes
+                    .add(format!("{location} {value}").trim_end().to_string() + ": " + instead);
                 return Ok(());
             }
             Some(Handling::Parameter) => return self.parameter(name, value, location),
@@ -80,8 +81,9 @@ impl AppDraft {
         value: &str,
         location: &str,
     ) -> Result<(), TranslateError> {
-        let wrong =
-            |form: &str| TranslateError::at(location, format!("invalid value {value:?}: use {form}"));
+        let wrong = |form: &str| {
+            TranslateError::at(location, format!("invalid value {value:?}: use {form}"))
+        };
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
@@ -158,7 +160,9 @@ impl AppDraft {
                     self.notes.list(Topic::ApiPortConflict, location);
                 }
                 match self.published.len() + self.exposed.len() > PORTS_MAX {
-                    true => Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports"))),
+                    true => {
+                        Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports")))
+                    }
                     false => Ok(ports),
                 }
             }
@@ -204,8 +208,8 @@ impl AppDraft {
     /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
     fn quota(&mut self, name: &str, value: &str, location: &str) -> Result<(), TranslateError> {
         let number = value.trim().parse::<i64>();
-        let number =
-            number.map_err(|_| TranslateError::at(location, format!("invalid number {value:?}")))?;
+        let number = number
+            .map_err(|_| TranslateError::at(location, format!("invalid number {value:?}")))?;
         match name {
             "cpu-quota" if number > 0 => self.quota = Some(number as f64),
             "cpu-period" if number > 0 => self.period = Some(number as f64),

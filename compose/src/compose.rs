@@ -66,7 +66,9 @@ pub(crate) fn translate(
 /// Adds unset variables to an image name error, because they are the usual cause.
 fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError {
     match error {
-        TranslateError::At { place: location, problem } if location.ends_with(".image") && !unset.is_empty() => {
+        TranslateError::At { place: location, problem }
+            if location.ends_with(".image") && !unset.is_empty() =>
+        {
             let names: Vec<&str> = unset.iter().map(String::as_str).collect();
             let problem = format!("{problem}. These variables are not set: {}", names.join(", "));
             TranslateError::At { place: location, problem }

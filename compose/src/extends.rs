@@ -27,7 +27,8 @@ pub(crate) fn extended(
         }
         let other = extends.text().or_else(|| extends.get("service")?.text());
         let other = other.ok_or_else(|| TranslateError::at(&location, "missing service name"))?;
-        let base = services.iter().find(|(service_name, _)| service_name == other).map(|(_, base)| base);
+        let base =
+            services.iter().find(|(service_name, _)| service_name == other).map(|(_, base)| base);
         let base =
             base.ok_or_else(|| TranslateError::at(&location, format!("unknown service {other}")))?;
         merged = merge(base.clone(), merged);

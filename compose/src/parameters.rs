@@ -40,7 +40,10 @@ impl AppDraft {
             return Ok(());
         }
         if let Some(problem) = format_error(name, value) {
-            return Err(TranslateError::at(location, format!("invalid value {value:?}: {problem}")));
+            return Err(TranslateError::at(
+                location,
+                format!("invalid value {value:?}: {problem}"),
+            ));
         }
         if let Some(reason) = unsupported_reason(name, value) {
             self.notes.add(format!("{location} {value}: ignored: {reason}"));

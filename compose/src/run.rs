@@ -295,7 +295,8 @@ impl AppDraft {
         match &option.placeholder {
             Some(open) if !is_path => {
                 let text = &option.value;
-                self.notes.add(format!("{location} {text}: ignored: replace {open} with its value"));
+                self.notes
+                    .add(format!("{location} {text}: ignored: replace {open} with its value"));
                 Ok(())
             }
             _ => self.apply_option(&option.name, &option.value, &location),

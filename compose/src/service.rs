@@ -113,10 +113,12 @@ impl AppDraft {
             "volumes" => {
                 self.listed(value, location, |draft, volume| draft.volume(volume, location, file))
             }
-            "devices" => self.listed(value, location, |draft, device| draft.device(device, location)),
-            "secrets" | "configs" => {
-                self.listed(value, location, |draft, reference| draft.secret_file(key, reference, location, file))
+            "devices" => {
+                self.listed(value, location, |draft, device| draft.device(device, location))
             }
+            "secrets" | "configs" => self.listed(value, location, |draft, reference| {
+                draft.secret_file(key, reference, location, file)
+            }),
             "networks" => {
                 self.add_network_aliases(value);
                 Ok(())
@@ -152,9 +154,9 @@ impl AppDraft {
                 self.apply_option(&option, "", location)
             }
             Some(_) => match &value.value {
-                Value::List(items) => items
-                    .iter()
-                    .try_for_each(|item| self.apply_option(&option, text(item, location)?, location)),
+                Value::List(items) => items.iter().try_for_each(|item| {
+                    self.apply_option(&option, text(item, location)?, location)
+                }),
                 _ => self.apply_option(&option, text(value, location)?, location),
             },
         }

@@ -47,8 +47,10 @@ pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
 fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mut services = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.host_network) {
-        let inner =
-            draft.port_mappings.iter().filter(|mapping| mapping.service == Some(mapping.container_port));
+        let inner = draft
+            .port_mappings
+            .iter()
+            .filter(|mapping| mapping.service == Some(mapping.container_port));
         let ports: Vec<u16> = inner.map(|mapping| mapping.container_port).collect();
         if !ports.is_empty() {
             let names: Vec<String> = draft.names().take(NAMES_MAX).cloned().collect();
@@ -61,7 +63,8 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
         let quiet = known_port(ids::of_image(&draft.image)).is_some();
         let words: BTreeSet<String> = draft.words().into_iter().map(str::to_string).collect();
         for (id, names, ports) in services.iter().filter(|(id, ..)| *id != own_id) {
-            let referenced = draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
+            let referenced =
+                draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
             if quiet && !referenced {
                 continue;
             }
@@ -110,8 +113,9 @@ impl AppDraft {
             needed.extend(texts.map(|port| (*port, "tcp")));
         }
         if is_waited {
-            needed
-                .extend(self.port_mappings.iter().map(|mapping| (mapping.container_port, mapping.protocol)));
+            needed.extend(
+                self.port_mappings.iter().map(|mapping| (mapping.container_port, mapping.protocol)),
+            );
         }
         let default_port = known_port(ids::of_image(&self.image));
         if let Some(port) = default_port.filter(|_| several || self.port_mappings.is_empty()) {
@@ -123,8 +127,9 @@ impl AppDraft {
     /// Adds cluster-internal port mappings for the other apps.
     fn add_internal_mappings(&mut self, needed: &PortSet, used_ports: &mut PortSet, several: bool) {
         for (port, protocol) in needed {
-            let reached =
-                |mapping: &PortMapping| mapping.container_port == *port && mapping.service == Some(*port);
+            let reached = |mapping: &PortMapping| {
+                mapping.container_port == *port && mapping.service == Some(*port)
+            };
             if self.host_network || self.port_mappings.iter().any(reached) {
                 continue;
             }
@@ -147,8 +152,9 @@ impl AppDraft {
 
     /// Assigns a service port to a mapping that has none yet, or to a new mapping.
     fn open(&mut self, inside: u16, protocol: &'static str, service: Option<u16>) {
-        let same =
-            |mapping: &&mut PortMapping| mapping.container_port == inside && mapping.protocol == protocol;
+        let same = |mapping: &&mut PortMapping| {
+            mapping.container_port == inside && mapping.protocol == protocol
+        };
         let mut doors = self.port_mappings.iter_mut().filter(same);
         match doors.find(|mapping| mapping.service.is_none() || service.is_none()) {
             Some(mapping) => mapping.service = mapping.service.or(service),

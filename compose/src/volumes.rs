@@ -233,7 +233,7 @@ fn known_extension(path: &str) -> Option<String> {
     }
     let (_, extension) = name.rsplit_once('.')?;
     let extension = extension.to_ascii_lowercase();
-    let is_known =
-        CONFIG_EXTENSIONS.contains(&extension.as_str()) || WRITABLE_EXTENSIONS.contains(&extension.as_str());
+    let is_known = CONFIG_EXTENSIONS.contains(&extension.as_str())
+        || WRITABLE_EXTENSIONS.contains(&extension.as_str());
     is_known.then_some(extension)
 }

@@ -119,7 +119,9 @@ impl Alert {
             AlertKind::HostNetwork => "container networking is degraded".into(),
             AlertKind::Storage => "data on disk is missing or damaged".into(),
             AlertKind::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
-            AlertKind::AppFails { machines: node_count } => format!("tasks are failing on {node_count} nodes"),
+            AlertKind::AppFails { machines: node_count } => {
+                format!("tasks are failing on {node_count} nodes")
+            }
             AlertKind::AppPending { for_secret: false } => {
                 "waiting for a node with enough capacity".into()
             }
@@ -178,8 +180,11 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
         let detail = record.runs.back().map(|run| run.message.clone()).unwrap_or_default();
         Alert { subject, kind: AlertKind::JobFailed, detail }
     });
-    let waiting: BTreeSet<&JobName> =
-        state.instances.values().filter_map(|instance| job_pending_too_long(state, instance, now)).collect();
+    let waiting: BTreeSet<&JobName> = state
+        .instances
+        .values()
+        .filter_map(|instance| job_pending_too_long(state, instance, now))
+        .collect();
     let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
     let waiting = waiting.into_iter().map(waits);
     agent_alerts.chain(apps).chain(jobs).chain(waiting).collect()
@@ -187,7 +192,11 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
 
 /// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
 /// because the user who started one is informed directly.
-fn job_pending_too_long<'a>(state: &'a State, instance: &Instance, now: Time) -> Option<&'a JobName> {
+fn job_pending_too_long<'a>(
+    state: &'a State,
+    instance: &Instance,
+    now: Time,
+) -> Option<&'a JobName> {
     let run = instance.owner.run().filter(|run| instance.is_waiting() && run.delay.until <= now)?;
     let record = state.jobs.get(&run.job).filter(|of| of.job.trigger != Trigger::Single)?;
     let since = instance.since.max(run.delay.until);

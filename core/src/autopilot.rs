@@ -64,7 +64,8 @@ pub fn next_change(leader_id: &NodeId, masters: &[MasterStatus]) -> Option<Membe
         return Some(MembershipChange::AddLearner(fresh.id.clone()));
     }
     let ready = candidates(masters);
-    let lost_voters = ids(masters, |m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
+    let lost_voters =
+        ids(masters, |m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
     if let Some(lost) = lost_voters.iter().find(|id| *id != leader_id) {
         return replace(&voters, lost, &ready).or_else(|| shrink(&voters, &lost_voters));
     }
@@ -97,9 +98,9 @@ fn remove_departed(
     // second voter is demoted. The leader is never chosen.
     if left.len().is_multiple_of(2) && left.len() > 1 {
         let spare =
-            masters.iter().filter(|m| left.contains(&m.id) && m.id != *leader_id).max_by_key(|m| {
-                (m.liveness == Liveness::Gone, m.liveness == Liveness::Unsure, &m.id)
-            })?;
+            masters.iter().filter(|m| left.contains(&m.id) && m.id != *leader_id).max_by_key(
+                |m| (m.liveness == Liveness::Gone, m.liveness == Liveness::Unsure, &m.id),
+            )?;
         left.remove(&spare.id);
     }
     (!left.is_empty()).then_some(MembershipChange::SetVoters(left))

@@ -35,7 +35,12 @@ pub struct Requester {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Bootstrap the cluster by recording its identity. Rejected if already bootstrapped.
-    Found { cluster: Cluster, founder: Node },
+    #[serde(rename = "Found")]
+    Bootstrap {
+        cluster: Cluster,
+        #[serde(rename = "founder")]
+        bootstrap_node: Node,
+    },
     /// Admit a node, or update the name and role of one already admitted.
     AdmitNode { node: Node },
     /// Replace the join secret's digest and the encrypted token that masters display.
@@ -98,9 +103,16 @@ pub enum Command {
     EnforceRole { group: GroupId, enforce: bool },
     /// Store a master's encrypted copy of the data key. The first copy sets the cluster's key; a
     /// copy of a different key is rejected.
-    KeepDataKey { id: String, node_id: NodeId, copy: Sealed },
+    #[serde(rename = "KeepDataKey")]
+    StoreDataKey { id: String, node_id: NodeId, copy: Sealed },
     /// Store the CA key and the join token, encrypted with the data key `key_id`.
-    KeepAuthority { key_id: String, authority: Sealed, join_token: Sealed },
+    #[serde(rename = "KeepAuthority")]
+    StoreCaKey {
+        key_id: String,
+        #[serde(rename = "authority")]
+        ca_key: Sealed,
+        join_token: Sealed,
+    },
     /// Create or replace a secret, encrypted with the data key `key_id`.
     PutSecret { name: String, key_id: String, value: Sealed },
     /// Remove a secret. Tasks that have already received it are unaffected.
@@ -122,7 +134,8 @@ pub enum Command {
     AddStable { app_id: AppId, ids: Vec<InstanceId> },
     /// Release an unused volume: either an orphan, or a volume of a parked instance, which is then
     /// removed with all of its volumes.
-    GiveUpVolume { agent_id: AgentId, id: VolumeId },
+    #[serde(rename = "GiveUpVolume")]
+    ReleaseVolume { agent_id: AgentId, id: VolumeId },
     /// Change an agent's user-defined attributes and the roles to which it offers resources.
     ChangeAgent { agent_id: AgentId, change: AgentChange },
     /// Mark long-unreachable instances as inactive, so that each is replaced.
@@ -258,7 +271,8 @@ pub struct DueRun {
     pub job: JobName,
     /// The due time. Nothing happens if the job's due time has changed since.
     pub due: Time,
-    pub deal: DueAction,
+    #[serde(rename = "deal")]
+    pub action: DueAction,
     pub next: Option<Time>,
 }
 
@@ -277,7 +291,8 @@ pub enum UserChange {
     /// Create the user, or update the given fields. An empty password removes the password.
     Put {
         password: Option<String>,
-        rights: Option<Permissions>,
+        #[serde(rename = "rights")]
+        permissions: Option<Permissions>,
     },
     Remove,
     /// Add a token, or replace the one with this name.
@@ -353,9 +368,11 @@ pub struct InstancePlacement {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Rejection {
     #[error("the cluster is already bootstrapped")]
-    AlreadyFounded,
+    #[serde(rename = "AlreadyFounded")]
+    AlreadyBootstrapped,
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    #[serde(rename = "NotFounded")]
+    NotBootstrapped,
     #[error("an app with id [{0}] already exists")]
     AppExists(AppId),
     #[error("app '{0}' does not exist")]

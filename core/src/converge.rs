@@ -101,7 +101,10 @@ mod tests {
         for (run, observed_state, action) in cases {
             let desired = run.map(|run| (id.clone(), DesiredTask { run, kill_grace_ms: 7 }));
             let desired = desired.into_iter().collect();
-            let observed = observed_state.map(|observed_state| (id.clone(), observed_state)).into_iter().collect();
+            let observed = observed_state
+                .map(|observed_state| (id.clone(), observed_state))
+                .into_iter()
+                .collect();
             let expected: Vec<Action> = action.into_iter().collect();
             assert_eq!(converge(&desired, &observed), expected, "{run:?} {observed_state:?}");
         }
@@ -147,7 +150,9 @@ mod tests {
                 Action::Stop { task_id, .. } => {
                     observed.insert(task_id.clone(), ObservedState::Stopping)
                 }
-                Action::ReportNeverStarted(id) => observed.insert(id.clone(), ObservedState::Exited),
+                Action::ReportNeverStarted(id) => {
+                    observed.insert(id.clone(), ObservedState::Exited)
+                }
                 Action::Forget(id) => observed.remove(id),
             };
         }

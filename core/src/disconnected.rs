@@ -41,15 +41,18 @@ pub struct ExitedTask {
 /// can run nowhere else, so it is restarted for as long as it is assigned.
 pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u64) -> Option<u64> {
     let over = match policy.after_end {
-        ExitPolicy::Again => false,
+        ExitPolicy::Always => false,
         ExitPolicy::Retry { times } => {
             exited.state == TaskState::Finished || exited.restarts >= times
         }
     };
     let cluster_decides =
         (exited.acknowledged || exited.stopped_by_shutdown) && !policy.irreplaceable;
-    let no =
-        !exited.should_run || cluster_decides || exited.stopped_by_partition || policy.leased || over;
+    let no = !exited.should_run
+        || cluster_decides
+        || exited.stopped_by_partition
+        || policy.leased
+        || over;
     let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(exited.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
@@ -127,9 +130,12 @@ mod tests {
             ("waits after failures", stateless, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
                 Some(50_000)
             }),
-            ("a delay within the grace", stateless, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
-                Some(13_000)
-            }),
+            (
+                "a delay within the grace",
+                stateless,
+                ExitedTask { not_before_ms: 11_000, ..ENDED },
+                { Some(13_000) },
+            ),
             ("unwanted", stateless, ExitedTask { should_run: false, ..ENDED }, None),
             ("the cluster knows", stateless, ExitedTask { acknowledged: true, ..ENDED }, None),
             ("bramble down", stateless, ExitedTask { stopped_by_shutdown: true, ..ENDED }, None),

@@ -260,7 +260,8 @@ impl Parameters {
                 // host.
                 const NAMESPACED: [&str; 5] =
                     ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
-                let is_namespaced = |name: &str| NAMESPACED.iter().any(|prefix| name.starts_with(prefix));
+                let is_namespaced =
+                    |name: &str| NAMESPACED.iter().any(|prefix| name.starts_with(prefix));
                 let setting = pair(value, '=').filter(|(name, _)| is_namespaced(name));
                 let form = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
                 self.sysctls.push(setting.ok_or_else(|| bad(form))?);

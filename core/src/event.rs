@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    ClusterFounded {
+    #[serde(rename = "ClusterFounded")]
+    ClusterBootstrapped {
         cluster_id: String,
     },
     NodeAdmitted {
@@ -146,7 +147,8 @@ pub enum Event {
         version: Time,
     },
     /// This deployment is rolled back by the one that starts at the same time.
-    DeploymentUndone {
+    #[serde(rename = "DeploymentUndone")]
+    DeploymentRolledBack {
         id: DeploymentId,
         deployment: Arc<Deployment>,
         reason: RollbackReason,
@@ -185,7 +187,8 @@ pub enum RefusedAssignment {
     AlreadyPlaced,
     AgentUnknown,
     AgentUnreachable,
-    NotEnough,
+    #[serde(rename = "NotEnough")]
+    InsufficientResources,
     PortTaken,
     Delayed,
     /// The agent's attributes or roles have changed.

@@ -35,7 +35,8 @@ pub(crate) fn addable(
     let app = record.at_version(version).unwrap_or(&record.app);
     let mut woken = parked(state, app, headroom);
     // A change that also scales the app down does so only after its rollout.
-    let stable_count = state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
+    let stable_count =
+        state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
     let max_instances = app.instances.max(record.app.instances).max(stable_count);
     let more = fresh_room(state, app, max_instances).min(headroom - woken.len());
     let back = reusable_retained(state, app, more);
@@ -107,7 +108,7 @@ fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> 
     };
     let fits = |data: &RetainedData| data.app_id == app.id && data.reservation.fits(app);
     let mut usable: Vec<_> =
-        state.kept.iter().filter(|(_, data)| fits(data) && is_reachable(data)).collect();
+        state.retained_data.iter().filter(|(_, data)| fits(data) && is_reachable(data)).collect();
     usable.sort_by_key(|(id, data)| (Reverse(data.since), *id));
     usable.into_iter().take(count).map(|(id, _)| id.clone()).collect()
 }

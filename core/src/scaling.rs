@@ -135,9 +135,13 @@ impl LoadHistory {
     }
 
     fn record(&mut self, at: Time, need: f64, complete: bool) {
-        let recent =
-            self.samples.iter().rev().take_while(|sample| at.since_ms(sample.at) < AVERAGE_WINDOW_MS);
-        let (sum, number) = recent.fold((need, 1.0), |(sum, n), sample| (sum + sample.need, n + 1.0));
+        let recent = self
+            .samples
+            .iter()
+            .rev()
+            .take_while(|sample| at.since_ms(sample.at) < AVERAGE_WINDOW_MS);
+        let (sum, number) =
+            recent.fold((need, 1.0), |(sum, n), sample| (sum + sample.need, n + 1.0));
         self.samples.push_back(LoadSample { at, need, average: sum / number, complete });
         // One sample from before the window shows that the whole window is covered.
         while self.samples.get(1).is_some_and(|next| at.since_ms(next.at) >= SCALE_DOWN_WINDOW_MS) {
@@ -223,7 +227,7 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
 /// Returns whether the autoscaler set the app's current instance count.
 pub fn was_autoscaled(record: &AppRecord) -> bool {
     let is_scaled = |entry: &AuditEntry| matches!(entry, AuditEntry::Scaled { .. });
-    record.notes.iter().any(|note| note.at == record.app.version && is_scaled(&note.deed))
+    record.notes.iter().any(|note| note.at == record.app.version && is_scaled(&note.entry))
 }
 
 /// Returns whether any change supersedes a deployment without force, which is true of autoscaling

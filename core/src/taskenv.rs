@@ -231,7 +231,8 @@ pub fn assignments_on(state: &State, agent_id: &AgentId) -> Vec<Assignment> {
         .filter_map(|(instance, _)| {
             let mut task_assignment = assignment(state.assigned_app(instance)?, instance)?;
             if enforces_role(state, &instance.app_id) {
-                let containers = task_assignment.spec.pod.iter_mut().map(|container| &mut container.spec.env);
+                let containers =
+                    task_assignment.spec.pod.iter_mut().map(|container| &mut container.spec.env);
                 for env in containers.chain([&mut task_assignment.spec.env]) {
                     let entries = env.iter_mut().filter(|(name, _)| name == ENFORCES_ROLE);
                     entries.for_each(|(_, value)| *value = "TRUE".into());
@@ -302,7 +303,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         local_volumes: local_volumes.to_vec(),
         pod: Vec::new(),
         secrets: app.task_secrets(),
-        alone: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
+        disconnect: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.inside).collect(),
         probe_early: crate::labels::policy(app).0.is_some(),
@@ -328,14 +329,14 @@ fn disconnect_policy(app: &App) -> DisconnectPolicy {
         leased: app.is_single_instance(),
         irreplaceable: app.is_resident() && !app.is_singleton(),
         stop_after_ms: crate::disconnected::on_partition(app).unwrap_or_default(),
-        after_end: ExitPolicy::Again,
+        after_end: ExitPolicy::Always,
         fenced: app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION),
     }
 }
 
 /// Returns the restart policy for an instance's task.
 fn exit_policy(instance: &Instance) -> ExitPolicy {
-    let Some(run) = instance.owner.run() else { return ExitPolicy::Again };
+    let Some(run) = instance.owner.run() else { return ExitPolicy::Always };
     ExitPolicy::Retry { times: run.retries.saturating_add(1).saturating_sub(instance.incarnation) }
 }
 

@@ -4,7 +4,10 @@
 const EDIT_DISTANCE_MAX: usize = 2;
 
 /// Returns the known name closest to `input`, ignoring case, if it is close enough.
-pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest_match<'a>(
+    input: &str,
+    candidates: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
     let input = input.to_lowercase();
     let slips = |candidates: &str| strsim::osa_distance(&input, &candidates.to_lowercase());
     let distances = candidates.into_iter().map(|candidates| (slips(candidates), candidates));

@@ -106,15 +106,9 @@ impl Gateway {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
         let (received_table, followed) = <_>::default();
         let certificates = BTreeMap::new();
-        let mut gateway = Self {
-            dns,
-            services,
-            received_table: received_table,
-            assembler: followed,
-            certificates,
-            predecessor,
-        };
-        if let Some(HandoverState { table, number, machine: node, certificates }) = knowledge {
+        let mut gateway =
+            Self { dns, services, received_table, assembler: followed, certificates, predecessor };
+        if let Some(HandoverState { table, number, network: node, certificates }) = knowledge {
             gateway.set_certificates(certificates);
             gateway.services.sources.send_modify(|sources| sources.node = node);
             gateway.set_table(table, number);
@@ -135,9 +129,8 @@ impl Gateway {
     }
 
     fn snapshot(&self) -> HandoverState {
-        let Sources { table, version: number, node } =
-            self.services.sources.borrow().clone();
-        HandoverState { table, number, machine: node, certificates: self.certificates.clone() }
+        let Sources { table, version: number, node } = self.services.sources.borrow().clone();
+        HandoverState { table, number, network: node, certificates: self.certificates.clone() }
     }
 
     /// Applies a message from the agent and forwards it to the previous gateway.
@@ -160,7 +153,7 @@ impl Gateway {
                 }
             }
             ToGateway::Certificates(all) if !all.is_empty() => self.set_certificates(all),
-            ToGateway::Machine(node) => self.services.sources.send_modify(|sources| {
+            ToGateway::Network(node) => self.services.sources.send_modify(|sources| {
                 // A newly started agent does not know the node's address yet, so retain the
                 // previous address.
                 let reach = node.reach.or(sources.node.reach);
@@ -203,7 +196,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                     peers -= 1;
                     alone_since = Instant::now();
                 }
-                PeerEvent::Frame(ToGateway::Names(desired), peer) => {
+                PeerEvent::Frame(ToGateway::DnsListeners(desired), peer) => {
                     listeners.set_addresses(desired);
                     peer.send(&listeners.status()).await;
                     // Report the current state, because it may have changed before the agent
@@ -211,7 +204,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                     let occupied = gateway.services.occupied.borrow().iter().copied().collect();
                     peer.send(&FromGateway::Occupied(occupied)).await;
                     let number = *gateway.services.applied_version.borrow();
-                    peer.send(&FromGateway::Serves(number)).await;
+                    peer.send(&FromGateway::TableApplied(number)).await;
                     let alert = gateway.services.alert.borrow().clone();
                     peer.send(&FromGateway::Alert(alert)).await;
                     agent = Some(peer);
@@ -241,7 +234,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
             Ok(()) = gateway.services.applied_version.changed() => {
                 let number = *gateway.services.applied_version.borrow_and_update();
                 if let Some(agent) = &agent {
-                    agent.send(&FromGateway::Serves(number)).await;
+                    agent.send(&FromGateway::TableApplied(number)).await;
                 }
             }
             Ok(()) = gateway.services.alert.changed() => {
@@ -320,10 +313,12 @@ async fn read_peer(stream: UnixStream, events_tx: mpsc::Sender<PeerEvent>) {
     let peer = Arc::new(Peer(send.into()));
     while let Ok(Some(frame)) = read_frame::<ToGateway>(&mut receive).await {
         let event = match (&frame, &duplicate_fd) {
-            (ToGateway::HandOver, Ok(duplicate_fd)) => match duplicate_fd.try_clone().and_then(into_blocking) {
-                Ok(duplicate_fd) => PeerEvent::HandOver(duplicate_fd),
-                Err(_) => break,
-            },
+            (ToGateway::HandOver, Ok(duplicate_fd)) => {
+                match duplicate_fd.try_clone().and_then(into_blocking) {
+                    Ok(duplicate_fd) => PeerEvent::HandOver(duplicate_fd),
+                    Err(_) => break,
+                }
+            }
             _ => PeerEvent::Frame(frame, peer.clone()),
         };
         let last = matches!(event, PeerEvent::HandOver(_));
@@ -370,7 +365,7 @@ mod tests {
                 ip: [10, 0, 0, 1].into(),
                 agent: true,
                 master: false,
-                leads: false,
+                is_leader: false,
             };
             let nodes = Arc::new(names.iter().map(node).collect());
             ServiceTable { nodes, ..ServiceTable::default() }
@@ -385,7 +380,7 @@ mod tests {
             let update = ServiceUpdate { number: 7, ..update };
             write_frame(&mut agent, &ToGateway::Services(update)).await.expect("it listens");
         }
-        write_frame(&mut agent, &ToGateway::Names(Vec::new())).await.expect("it listens");
+        write_frame(&mut agent, &ToGateway::DnsListeners(Vec::new())).await.expect("it listens");
         // Messages are handled in order, so this response means that the table was applied.
         read_frame::<FromGateway>(&mut agent).await.expect("an answer");
         let path = socket.clone();

@@ -51,7 +51,7 @@ pub(crate) fn take_over(socket: &Path) -> Result<Inherited, HandoverError> {
     stream.set_write_timeout(Some(HANDOVER_TIMEOUT))?;
     stream.write_all(&codec::to_frame(&ToGateway::HandOver)?)?;
     let addresses = loop {
-        if let FromGateway::HandsOver(addresses) = read(&mut stream)? {
+        if let FromGateway::HandoverSockets(addresses) = read(&mut stream)? {
             break addresses;
         }
     };
@@ -60,7 +60,7 @@ pub(crate) fn take_over(socket: &Path) -> Result<Inherited, HandoverError> {
     let sockets = addresses.into_iter().map_while(pair).collect();
     // Older versions send nothing after the sockets.
     let knowledge = match read(&mut stream) {
-        Ok(FromGateway::Knows(knowledge)) => Some(*knowledge),
+        Ok(FromGateway::HandoverState(knowledge)) => Some(*knowledge),
         _ => None,
     };
     let stream = knowledge.is_some().then_some(stream);
@@ -109,7 +109,7 @@ pub(crate) fn hand_over(
 ) -> Result<(), HandoverError> {
     let sockets = &sockets[..sockets.len().min(SOCKETS_MAX / 2)];
     let addresses = sockets.iter().map(|sockets| sockets.address).collect();
-    stream.write_all(&codec::to_frame(&FromGateway::HandsOver(addresses))?)?;
+    stream.write_all(&codec::to_frame(&FromGateway::HandoverSockets(addresses))?)?;
     let all: Vec<RawFd> =
         sockets.iter().flat_map(|pair| [pair.udp.as_raw_fd(), pair.tcp.as_raw_fd()]).collect();
     if !all.is_empty() {
@@ -118,6 +118,6 @@ pub(crate) fn hand_over(
         sendmsg::<()>(stream.as_raw_fd(), &parts, &control_messages, MsgFlags::empty(), None)
             .map_err(io::Error::from)?;
     }
-    stream.write_all(&codec::to_frame(&FromGateway::Knows(Box::new(knowledge)))?)?;
+    stream.write_all(&codec::to_frame(&FromGateway::HandoverState(Box::new(knowledge)))?)?;
     Ok(())
 }

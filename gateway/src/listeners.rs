@@ -74,7 +74,7 @@ impl Listeners {
     /// use by other processes.
     pub fn status(&self) -> FromGateway {
         let in_use = self.desired.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
-        FromGateway::Listens { at: self.open.keys().copied().collect(), taken: in_use.collect() }
+        FromGateway::Listening { at: self.open.keys().copied().collect(), in_use: in_use.collect() }
     }
 
     /// Stops serving and returns the sockets, with their queued requests intact.

@@ -172,7 +172,9 @@ mod tests {
             .seal(&[], b"x")
             .expect("seals");
         let open = |text, salt: &[u8], n| {
-            SealingKey::from_passphrase(&passphrase(text), salt, rounds(n)).open(&[], &sealed).is_ok()
+            SealingKey::from_passphrase(&passphrase(text), salt, rounds(n))
+                .open(&[], &sealed)
+                .is_ok()
         };
         assert!(open("a", b"salt", 3));
         assert!(!open("b", b"salt", 3) && !open("a", b"tlas", 3) && !open("a", b"salt", 4));

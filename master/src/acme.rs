@@ -289,7 +289,8 @@ fn can_be_certified(host: &str) -> bool {
 async fn challenge_error(mut order: instant_acme::Order) -> String {
     let mut authorizations = order.authorizations();
     while let Some(Ok(authorization)) = authorizations.next().await {
-        let errors = authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
+        let errors =
+            authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
         if let Some(error) = errors.map(ToString::to_string).next() {
             return error;
         }

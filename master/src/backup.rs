@@ -82,7 +82,8 @@ pub enum BackupError {
 pub struct Backup {
     pub cluster_id: String,
     /// Cluster time at which the backup was created.
-    pub made_at: Time,
+    #[serde(rename = "made_at")]
+    pub created_at: Time,
     /// Index of the last log entry included in the backup.
     pub index: u64,
     /// The version of bramble that created the backup.
@@ -92,9 +93,11 @@ pub struct Backup {
     pub snapshot: Vec<u8>,
     /// The CA's key (PKCS#8) and certificate (DER).
     #[serde(default)]
-    pub authority_key: Option<Secret>,
+    #[serde(rename = "authority_key")]
+    pub ca_key: Option<Secret>,
     #[serde(default, with = "octets")]
-    pub authority_certificate: Vec<u8>,
+    #[serde(rename = "authority_certificate")]
+    pub ca_certificate: Vec<u8>,
     #[serde(default)]
     pub join_token: Option<Secret>,
     /// The key that encrypts the secrets in the state; `None` if the cluster never had one.
@@ -119,7 +122,7 @@ mod octets {
 pub struct Backups {
     pub consensus: Arc<Consensus>,
     pub vault: Arc<Vault>,
-    pub authority: Arc<Authority>,
+    pub ca: Arc<Authority>,
 }
 
 impl Backups {
@@ -132,7 +135,7 @@ impl Backups {
         let image = StateSnapshot::decode(&snapshot)?;
         let state = image.state();
         let cluster = state.cluster.as_ref().ok_or(BackupError::NotBootstrapped)?;
-        let (ca, token) = (self.authority.ca()?, self.authority.token()?);
+        let (ca, token) = (self.ca.ca()?, self.ca.token()?);
         let shared = self.vault.share()?;
         let key_id = shared.as_ref().map(|(id, _)| id);
         if key_id != state.data_key.as_ref().map(|stored| &stored.id) {
@@ -140,11 +143,11 @@ impl Backups {
         }
         let backup = Backup {
             cluster_id: cluster.id.clone(),
-            made_at: state.now,
+            created_at: state.now,
             index: state.applied_index,
             bramble: env!("CARGO_PKG_VERSION").to_string(),
-            authority_key: Some(ca.private_key()),
-            authority_certificate: ca.certificate().to_vec(),
+            ca_key: Some(ca.private_key()),
+            ca_certificate: ca.certificate().to_vec(),
             join_token: Some(Secret::new(token.to_string().into_bytes())),
             data_key: shared.map(|(_, key)| key),
             snapshot,

@@ -70,7 +70,12 @@ impl Callers {
 
     /// Returns whether the process behind a link may act for its node, which requires that no other
     /// process does.
-    pub async fn accept_incarnation(&self, node: &NodeId, incarnation: u64, link: &Connection) -> bool {
+    pub async fn accept_incarnation(
+        &self,
+        node: &NodeId,
+        incarnation: u64,
+        link: &Connection,
+    ) -> bool {
         if incarnation == 0 {
             return true;
         }
@@ -95,8 +100,9 @@ impl Callers {
             return true;
         }
         let clone = self.clones().get(node).copied();
-        if clone.is_some_and(|detected| detected.incarnation == incarnation && detected.at.elapsed() < CLONE_CACHE_TTL)
-        {
+        if clone.is_some_and(|detected| {
+            detected.incarnation == incarnation && detected.at.elapsed() < CLONE_CACHE_TTL
+        }) {
             return false;
         }
         let Some(first) = responding_address(&others).await else {

@@ -81,8 +81,8 @@ mod tests {
             vitals: <_>::default(),
             own_ports: vec![],
             occupied_ports: vec![],
-            forbids: <_>::default(),
-            knows_jobs: true,
+            denied: <_>::default(),
+            supports_jobs: true,
         }
     }
 

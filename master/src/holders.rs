@@ -15,12 +15,12 @@ const HOLDERS_PER_RESPONSE_MAX: usize = 16;
 /// Images by agent.
 #[derive(Debug, Default)]
 pub struct ImageLocations {
-    held: Mutex<BTreeMap<AgentId, Vec<HeldImage>>>,
+    by_agent: Mutex<BTreeMap<AgentId, Vec<HeldImage>>>,
 }
 
 impl ImageLocations {
     fn held(&self) -> MutexGuard<'_, BTreeMap<AgentId, Vec<HeldImage>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_agent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces an agent's image list.
@@ -37,10 +37,12 @@ impl ImageLocations {
     /// Returns the agents that have an image with this name and one of these digests.
     pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
-            image.reference == reference && image.digests.iter().any(|candidate| digests.contains(candidate))
+            image.reference == reference
+                && image.digests.iter().any(|candidate| digests.contains(candidate))
         };
         let locations = self.held();
-        locations.iter()
+        locations
+            .iter()
             .filter(|(_, images)| images.iter().any(is_it))
             .map(|(id, _)| id.clone())
             .collect()
@@ -51,7 +53,8 @@ impl ImageLocations {
     pub fn of(&self, reference: &str, digest: Option<&str>, requester: &AgentId) -> Vec<AgentId> {
         let is_it = |image: &HeldImage| {
             image.reference == reference
-                || digest.is_some_and(|digest| image.digests.iter().any(|candidate| candidate == digest))
+                || digest
+                    .is_some_and(|digest| image.digests.iter().any(|candidate| candidate == digest))
         };
         let locations = self.held();
         let mut found: Vec<(u64, &AgentId)> = locations

@@ -78,7 +78,7 @@ pub struct MasterConfig {
     pub keys: Keys,
     pub levels: Arc<dyn LogLevels>,
     /// The tasks as the agent on the same node reports them.
-    pub own: Option<LocalStateSource>,
+    pub local_state: Option<LocalStateSource>,
     /// How long an agent may be without a session before its tasks count as unreachable.
     pub agent_timeout: Duration,
     /// Whether this master, as the leader, rebalances tasks onto recently joined agents.
@@ -97,7 +97,7 @@ pub struct MasterConfig {
 pub struct Master {
     consensus: Arc<Consensus>,
     dispatcher: Arc<Dispatcher>,
-    authority: Arc<Authority>,
+    ca: Arc<Authority>,
     peer_server: Arc<PeerServer>,
     provisional: Arc<Provisional>,
     callers: Arc<Callers>,
@@ -163,17 +163,17 @@ impl Master {
         let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), local_id.clone()));
         let membership: Arc<dyn Membership> = Arc::new(Members(consensus.clone()));
         let administration = Arc::new(Administration {
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             store: store.clone(),
             propose: propose.clone(),
-            authority: authority.clone(),
+            ca: authority.clone(),
             membership: membership.clone(),
             peers: peers.clone(),
             leadership: leadership.clone(),
         });
         let provisional = Arc::new(Provisional::of(&config.data_dir));
         let roster = Arc::new(Roster {
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             membership: membership.clone(),
             contacts: peers.clone(),
             directory: directory.clone(),
@@ -181,7 +181,7 @@ impl Master {
         });
         let sessions = dispatcher.clone();
         let revocation = Revocation {
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             store: store.clone(),
             consensus: consensus.clone(),
             membership: membership.clone(),
@@ -190,10 +190,10 @@ impl Master {
             links: config.links.clone(),
         };
         let admission = Arc::new(Admission {
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             store: store.clone(),
             propose: propose.clone(),
-            authority: authority.clone(),
+            ca: authority.clone(),
             peers: peers.clone(),
             leadership: leadership.clone(),
             provisional: provisional.clone(),
@@ -216,7 +216,7 @@ impl Master {
             offers: offers.clone(),
             diagnostics: view.clone(),
             streams: dispatcher.clone(),
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             membership,
             contacts: peers.clone(),
             voter_grace: config.voter_grace,
@@ -231,7 +231,7 @@ impl Master {
             consensus: consensus.clone(),
             control,
             dispatcher: dispatcher.clone(),
-            authority: authority.clone(),
+            ca: authority.clone(),
             acme: acme.clone(),
             webhook,
             agent_timeout: config.agent_timeout,
@@ -241,7 +241,7 @@ impl Master {
         let verdict = config.endpoint.dismissal();
         let certification = Certification {
             store: store.clone(),
-            authority: authority.clone(),
+            ca: authority.clone(),
             peers: peers.clone(),
             endpoint: config.endpoint.clone(),
             leadership: leadership.clone(),
@@ -249,7 +249,7 @@ impl Master {
         let backups = Arc::new(Backups {
             consensus: consensus.clone(),
             vault: vault.clone(),
-            authority: authority.clone(),
+            ca: authority.clone(),
         });
         let automatic = AutomaticBackups::of(&config.data_dir, &key);
         let tasks = vec![
@@ -289,7 +289,7 @@ impl Master {
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
             masters: Arc::new(others),
             gate: consensus.clone(),
-            local_state: config.own,
+            local_state: config.local_state,
             has_state: true,
             backup: Arc::new(move || backups.make()),
             step_down: Arc::new(move || drop(tokio::spawn(step_down(step_down_consensus.clone())))),
@@ -306,8 +306,8 @@ impl Master {
         Ok(Master {
             consensus,
             dispatcher,
-            authority,
-            peer_server: peer_server,
+            ca: authority,
+            peer_server,
             provisional,
             callers,
             member_links,
@@ -372,7 +372,7 @@ impl Master {
 
     /// Returns the join token, if this master has it yet.
     pub fn token(&self) -> Option<JoinToken> {
-        self.authority.token().ok()
+        self.ca.token().ok()
     }
 
     /// Returns the state that tracks whether this cluster can still be abandoned for another one.
@@ -449,10 +449,11 @@ async fn bootstrap_cluster(
     };
     let role = config.keys.role().map_err(|e| MasterError::Keys(Box::new(e)))?;
     let bootstrap_node = bootstrap.bootstrap_node(&config.keys.identity, &config.name, role);
-    let command = Command::Found { cluster: bootstrap.cluster(&config.keys.cluster_id), founder: bootstrap_node };
+    let command =
+        Command::Bootstrap { cluster: bootstrap.cluster(&config.keys.cluster_id), bootstrap_node };
     match consensus.propose(command).await {
         Ok(_) => {}
-        Err(ProposeError::Rejected(Rejection::AlreadyFounded)) => return Ok(()),
+        Err(ProposeError::Rejected(Rejection::AlreadyBootstrapped)) => return Ok(()),
         Err(error) => return Err(MasterError::Bootstrap(error)),
     }
     // A new cluster has no masters that run an older version.
@@ -490,7 +491,7 @@ struct LeaderLoops {
     consensus: Arc<Consensus>,
     control: Control,
     dispatcher: Arc<Dispatcher>,
-    authority: Arc<Authority>,
+    ca: Arc<Authority>,
     acme: Arc<Acme>,
     webhook: Webhook,
     agent_timeout: Duration,
@@ -534,13 +535,16 @@ impl LeaderLoops {
         let (dispatcher, timeout, cancelled) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
         let copies = self.dispatcher.clone().copy_images(term.clone());
-        let (authority, provided) = (self.authority.clone(), term.clone());
+        let (authority, provided) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
         let (acme, ordering) = (self.acme.clone(), term.clone());
         let webhook = self.webhook.clone().run(term.clone());
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
-            ("agent liveness", tokio::spawn(async move { dispatcher.watch(timeout, cancelled).await })),
+            (
+                "agent liveness",
+                tokio::spawn(async move { dispatcher.watch(timeout, cancelled).await }),
+            ),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (
                 "CA maintenance",

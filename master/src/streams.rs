@@ -46,7 +46,8 @@ impl AgentStream {
     /// Reads the agent's single-frame response.
     pub(crate) async fn read_response<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
         let failed = |reason: String| StreamError::Failed(reason);
-        let response = read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
+        let response =
+            read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
         response?.ok_or_else(|| failed("the agent sent no response".into()))
     }
 
@@ -60,7 +61,7 @@ impl AgentStream {
         let agent = node.agent();
         let opened = links.open(node, Alpn::Peer).await;
         let streams = opened.map_err(|error| StreamError::no_response(&agent, &error))?;
-        AgentStream::request(streams, &PeerRequest::Machine(request), &agent).await
+        AgentStream::request(streams, &PeerRequest::Node(request), &agent).await
     }
 }
 

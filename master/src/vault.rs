@@ -213,7 +213,7 @@ impl Vault {
         let (id, bytes) =
             (Uuid::new_v4().to_string(), SealingKey::generate().map_err(VaultError::CreateKey)?);
         let copy = self.copy(&id, &bytes)?;
-        let command = Command::KeepDataKey { id, node_id: self.node_id.clone(), copy };
+        let command = Command::StoreDataKey { id, node_id: self.node_id.clone(), copy };
         match self.propose.propose(command).await {
             // If a previous leader committed a key first, the cluster uses that key.
             Ok(_) | Err(ProposeError::Rejected(Rejection::OtherDataKey)) => {}

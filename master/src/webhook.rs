@@ -93,13 +93,15 @@ impl Webhook {
         let lasts = |alert: &Alert, since: &Instant| {
             alert.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
         };
-        let due = tracked.iter().filter(|(alert, (since, delivered))| !delivered && lasts(alert, since));
+        let due =
+            tracked.iter().filter(|(alert, (since, delivered))| !delivered && lasts(alert, since));
         due.map(|(alert, _)| alert.clone()).collect()
     }
 
     /// Returns `false` if the request should be retried.
     async fn post(&self, client: &Client, url: &str, text: String, due: &[Alert]) -> bool {
-        let cluster = self.store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
+        let cluster =
+            self.store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
         let problems = due.iter().map(AlertView::from).collect();
         let payload = WebhookPayload { content: &text.clone(), text, cluster, problems };
         let Ok(body) = serde_json::to_vec(&payload) else { return true };

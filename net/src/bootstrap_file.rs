@@ -144,7 +144,9 @@ impl BootstrapFile {
             lines.filter_map(|line| line.split_once(':').map(|(k, v)| (k, v.trim()))).collect();
         let field = |field_name: &str| {
             let found = fields.iter().find(|(key, _)| *key == field_name);
-            found.map(|(_, value)| *value).ok_or_else(|| damaged(&format!("it has no {field_name}")))
+            found
+                .map(|(_, value)| *value)
+                .ok_or_else(|| damaged(&format!("it has no {field_name}")))
         };
         let mut values = FIELDS.map(|_| String::new());
         for (value, field_name) in values.iter_mut().zip(FIELDS) {

@@ -22,7 +22,7 @@ const NODES_MAX: usize = 4096;
 /// The addresses of nodes that this node knows.
 #[derive(Debug)]
 pub struct Directory {
-    book: Mutex<AddressBook>,
+    addresses: Mutex<AddressBook>,
     changed: watch::Sender<u64>,
     /// The leader according to the master in this process, if there is one.
     leader: watch::Sender<Option<NodeId>>,
@@ -52,7 +52,7 @@ impl AddressBook {
 impl Default for Directory {
     fn default() -> Self {
         Self {
-            book: Mutex::default(),
+            addresses: Mutex::default(),
             changed: watch::Sender::new(0),
             leader: watch::Sender::default(),
         }
@@ -228,7 +228,7 @@ impl Directory {
     }
 
     fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -300,7 +300,11 @@ mod tests {
         directory.record(&node("other"), NodeRole::Full, loopback(2));
         directory.record(&node("far"), NodeRole::Full, at(3));
         let gossiped_to = |to: &str| -> Vec<String> {
-            directory.gossip(&node(to)).into_iter().map(|observation| observation.node_id.to_string()).collect()
+            directory
+                .gossip(&node(to))
+                .into_iter()
+                .map(|observation| observation.node_id.to_string())
+                .collect()
         };
         assert_eq!(gossiped_to("near"), ["far", "near", "other"]);
         assert_eq!(gossiped_to("far"), ["far"]);

@@ -148,7 +148,10 @@ impl Discovery {
     ///
     /// # Errors
     /// When the text does not fit in a DNS record or the daemon has stopped.
-    pub async fn announce(&self, announcement: Announcement) -> Result<AnnouncementGuard, DiscoveryError> {
+    pub async fn announce(
+        &self,
+        announcement: Announcement,
+    ) -> Result<AnnouncementGuard, DiscoveryError> {
         let name = instance_name(&announcement);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{}.local.", id_digits(&announcement.node_id));
@@ -157,8 +160,9 @@ impl Discovery {
             ("id", announcement.node_id.as_str()),
             ("role", role_text(announcement.role)),
         ];
-        let service = ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &text[..])
-            .map_err(failed)?;
+        let service =
+            ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &text[..])
+                .map_err(failed)?;
         self.register(service).await.map_err(failed)
     }
 

@@ -263,8 +263,9 @@ impl Endpoint {
     /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
     /// dismissal is logged once, regardless of which component learns of it first.
     pub fn set_dismissal(&self, verdict: Option<Dismissal>) {
-        let changed =
-            self.dismissal.send_if_modified(|current| std::mem::replace(current, verdict) != verdict);
+        let changed = self
+            .dismissal
+            .send_if_modified(|current| std::mem::replace(current, verdict) != verdict);
         if changed && let Some(dismissal) = verdict {
             tracing::error!(
                 "the cluster rejected this node, stopping its tasks: {}",

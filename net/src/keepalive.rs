@@ -10,6 +10,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Enables keepalive, so that the kernel closes a connection whose peer lost power. Errors are
 /// ignored: a closed connection fails on the next read.
 pub fn keep_alive(stream: &impl AsFd) {
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }

@@ -216,8 +216,12 @@ impl Links {
             for (link, new_address) in &left {
                 let received = link.stats().udp_rx.datagrams;
                 let now = Instant::now();
-                let fresh =
-                    SuspectLink { packets: received, since: now, suspected_at: now, is_alive: false };
+                let fresh = SuspectLink {
+                    packets: received,
+                    since: now,
+                    suspected_at: now,
+                    is_alive: false,
+                };
                 let suspect = watched.entry((link.stable_id(), *new_address)).or_insert(fresh);
                 if suspect.is_alive {
                     continue;

@@ -27,9 +27,11 @@ const PROBE_PACKET: [u8; 1] = [0];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeProbeResult {
     /// The node completed a handshake.
-    Here,
+    #[serde(rename = "Here")]
+    Reachable,
     /// The host responds, but the node did not complete a handshake.
-    MachineOnly,
+    #[serde(rename = "MachineOnly")]
+    HostOnly,
     /// Neither the node nor its host responds.
     Silent,
     /// None of the node's addresses is known.
@@ -60,10 +62,10 @@ pub async fn probe(
     };
     let responses = join_all(addresses.iter().map(|address| host_responds(*address)));
     tokio::select! {
-        () = connected => NodeProbeResult::Here,
+        () = connected => NodeProbeResult::Reachable,
         // The host check always takes its full timeout, so the handshakes have had just as long.
         responses = responses => match responses.into_iter().any(|responses| responses) {
-            true => NodeProbeResult::MachineOnly,
+            true => NodeProbeResult::HostOnly,
             false => NodeProbeResult::Silent,
         },
     }
@@ -137,20 +139,23 @@ mod tests {
         let ((local, _), (remote, node)) = (side(&ca), side(&ca));
         let address = remote.local_addr().expect("bound");
         assert_eq!(probe(&local, &node, &[]).await, NodeProbeResult::Unknown);
-        assert_eq!(probe(&local, &node, &[address]).await, NodeProbeResult::Here);
+        assert_eq!(probe(&local, &node, &[address]).await, NodeProbeResult::Reachable);
         let mute = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
         let mute_address = mute.local_addr().expect("bound");
-        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
-        assert_eq!(probe(&local, &node, &[mute_address, address]).await, NodeProbeResult::Here);
+        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::HostOnly);
+        assert_eq!(
+            probe(&local, &node, &[mute_address, address]).await,
+            NodeProbeResult::Reachable
+        );
         let (other, _) = side(&ca);
         let other_address = other.local_addr().expect("bound");
         assert_eq!(
             probe(&local, &node, &[other_address]).await,
-            NodeProbeResult::MachineOnly,
+            NodeProbeResult::HostOnly,
             "another node"
         );
         drop(mute);
-        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
+        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::HostOnly);
     }
 }
 

@@ -17,18 +17,20 @@ pub const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGateway {
     /// The addresses on which to serve DNS. Replaces the previous list.
-    Names(Vec<DnsListener>),
+    #[serde(rename = "Names")]
+    DnsListeners(Vec<DnsListener>),
     Services(ServiceUpdate),
     /// HTTPS certificates by host, each a PEM chain and private key. Replaces the previous set.
     Certificates(BTreeMap<String, Secret>),
     /// The node's network configuration. Replaces the previous message.
-    Machine(NodeNetwork),
+    #[serde(rename = "Machine")]
+    Network(NodeNetwork),
     /// Requests a [`FromGateway::Traffic`] response.
     Traffic,
     /// Like `Traffic`, but without the access log.
     Counts,
     /// Sent by a newer gateway to take over the listening sockets, after which this gateway exits.
-    /// The response is [`FromGateway::HandsOver`], followed by the sockets.
+    /// The response is [`FromGateway::HandoverSockets`], followed by the sockets.
     HandOver,
     Stop,
 }
@@ -47,7 +49,8 @@ pub struct NodeNetwork {
     /// Published ports of containers, with the containers' own addresses.
     pub published: Vec<PortForward>,
     /// Host ports used by tasks on this node.
-    pub held: Vec<u16>,
+    #[serde(rename = "held")]
+    pub task_ports: Vec<u16>,
 }
 
 /// A host port that is forwarded to a container.
@@ -72,27 +75,33 @@ pub enum DnsClients {
     Anyone,
     /// Resolves all names, but only for clients in the listener's subnet, which has this prefix
     /// length. These clients are the containers and the host.
-    Near(u8),
+    #[serde(rename = "Near")]
+    Subnet(u8),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromGateway {
-    /// The current DNS listen addresses. Sent after every [`ToGateway::Names`] and on every change.
-    Listens {
+    /// The current DNS listen addresses. Sent after every [`ToGateway::DnsListeners`] and on every change.
+    #[serde(rename = "Listens")]
+    Listening {
         at: Vec<IpAddr>,
         /// Requested addresses whose port is in use by another process.
-        taken: Vec<IpAddr>,
+        #[serde(rename = "taken")]
+        in_use: Vec<IpAddr>,
     },
     /// The number of the service table that the gateway is using to route connections.
-    Serves(u64),
+    #[serde(rename = "Serves")]
+    TableApplied(u64),
     /// Service ports that the gateway cannot serve because other host processes use them.
     Occupied(Vec<u16>),
     /// The addresses of the sockets that follow. Each address has a UDP socket, then a TCP socket.
-    HandsOver(Vec<SocketAddr>),
+    #[serde(rename = "HandsOver")]
+    HandoverSockets(Vec<SocketAddr>),
     Traffic(Box<Traffic>),
     /// The gateway's state, sent after the sockets. The old gateway keeps serving its open
     /// connections and needs every update that its successor receives.
-    Knows(Box<HandoverState>),
+    #[serde(rename = "Knows")]
+    HandoverState(Box<HandoverState>),
     /// Why the gateway cannot write its nftables rules; `None` when it can.
     Alert(Option<HostAlert>),
 }
@@ -126,6 +135,7 @@ pub struct AccessLogEntry {
 pub struct HandoverState {
     pub table: ServiceTable,
     pub number: u64,
-    pub machine: NodeNetwork,
+    #[serde(rename = "machine")]
+    pub network: NodeNetwork,
     pub certificates: BTreeMap<String, Secret>,
 }

@@ -33,18 +33,20 @@ pub enum ToMaster {
         /// A random number that the process picks at startup. Two values in use at once with the
         /// same node key indicate a cloned disk. 0 means not sent.
         #[serde(default)]
-        life: u64,
+        #[serde(rename = "life")]
+        incarnation: u64,
         /// The agent subscribes to [`ToAgent::Services`], which older agents do not support.
         #[serde(default)]
         services: bool,
         /// The agent's gateway routes connections. The agent subscribes to
         /// [`ToAgent::Certificates`] and reports the active service table with
-        /// [`ToMaster::Serves`].
+        /// [`ToMaster::TableApplied`].
         #[serde(default)]
         serves: bool,
     },
     /// The number of the service table that the gateway is using to route connections.
-    Serves(u64),
+    #[serde(rename = "Serves")]
+    TableApplied(u64),
     /// Replaces the agent's earlier offer.
     Offer(Offer),
     /// Re-sent on every new session until acknowledged.
@@ -55,14 +57,19 @@ pub enum ToMaster {
     VolumesRemoved(Vec<VolumeId>),
     /// Requests a lease for this agent's tasks. `asked_ms` is the time of the request on the
     /// agent's clock.
-    Renew { asked_ms: u64 },
+    Renew {
+        #[serde(rename = "asked_ms")]
+        requested_ms: u64,
+    },
     /// The full list of images that peers can fetch from this node, sent after every change.
     /// Limited to [`HELD_IMAGES_MAX`] entries.
     Images(Vec<HeldImage>),
     /// Queries which other nodes have an image. The response is [`ToAgent::Holders`].
-    WhoHolds {
+    #[serde(rename = "WhoHolds")]
+    FindHolders {
         /// Request ID, chosen by the agent and echoed in the response.
-        inquiry: u64,
+        #[serde(rename = "inquiry")]
+        request_id: u64,
         /// The normalised image reference, with a tag or a digest.
         reference: String,
         /// The digest, if the reference contains one.
@@ -83,13 +90,15 @@ pub enum ToAgent {
     /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
     /// since the request. Leased tasks may run until `asked_ms + ttl_ms` on the agent's clock.
     Lease {
-        asked_ms: u64,
+        #[serde(rename = "asked_ms")]
+        requested_ms: u64,
         ttl_ms: u64,
     },
     /// The nodes that have an image, newest image first. The leader's address may be omitted,
     /// because the agent is already connected to it.
     Holders {
-        inquiry: u64,
+        #[serde(rename = "inquiry")]
+        request_id: u64,
         holders: Vec<NodeObservation>,
     },
     /// Sent instead of a welcome if this master is not the leader. The stream then closes.
@@ -124,7 +133,8 @@ pub enum ToAgent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceUpdate {
     /// Clears the table before the update is applied.
-    pub anew: bool,
+    #[serde(rename = "anew")]
+    pub reset: bool,
     pub put: BTreeMap<AppId, Arc<Service>>,
     pub remove: Vec<AppId>,
     /// `None` means unchanged.
@@ -143,7 +153,8 @@ pub struct ServiceUpdate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateUpdate {
     /// Clears all certificates before the update is applied.
-    pub anew: bool,
+    #[serde(rename = "anew")]
+    pub reset: bool,
     pub put: BTreeMap<String, Secret>,
     pub remove: Vec<String>,
 }
@@ -151,7 +162,7 @@ pub struct CertificateUpdate {
 impl CertificateUpdate {
     /// Applies the update to `certificates`.
     pub fn apply(self, certificates: &mut BTreeMap<String, Secret>) {
-        if self.anew {
+        if self.reset {
             certificates.clear();
         }
         certificates.extend(self.put);
@@ -170,12 +181,13 @@ impl CertificateUpdate {
         let removed =
             before.into_iter().flat_map(BTreeMap::keys).filter(|host| !now.contains_key(*host));
         let mut updates = vec![CertificateUpdate {
-            anew: before.is_none(),
+            reset: before.is_none(),
             put: BTreeMap::new(),
             remove: removed.cloned().collect(),
         }];
         for some in changed.chunks(CERTIFICATES_MAX) {
-            updates.push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
+            updates
+                .push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
         }
         updates.retain(|certificate| *certificate != CertificateUpdate::default());
         updates
@@ -216,7 +228,7 @@ impl ServiceUpdate {
                 .is_some_and(|previous| Arc::ptr_eq(previous, service) || previous == service)
         };
         let mut updates = vec![ServiceUpdate {
-            anew,
+            reset: anew,
             remove: before
                 .services
                 .keys()
@@ -247,7 +259,7 @@ impl ServiceUpdate {
     }
 
     fn apply(self, table: &mut ServiceTable) {
-        if self.anew {
+        if self.reset {
             *table = ServiceTable::default();
         }
         self.remove.iter().for_each(|id| drop(table.services.remove(id)));
@@ -364,7 +376,8 @@ pub enum OsRequest {
     /// node confirms it after reconnecting to the cluster. The node then accepts tasks again,
     /// unless an operator had `drained` it.
     Try {
-        alone: bool,
+        #[serde(rename = "alone")]
+        self_confirm: bool,
         #[serde(default)]
         drained: bool,
     },
@@ -390,7 +403,8 @@ pub struct OsSlots {
     /// The running slot.
     pub slot: String,
     /// The slot that is booted by default.
-    pub lasting: String,
+    #[serde(rename = "lasting")]
+    pub default: String,
     pub spare_version: Option<String>,
     /// Seconds until the node rolls back to the default slot, if the running slot is unconfirmed.
     pub trial_seconds_left: Option<u64>,
@@ -483,9 +497,16 @@ mod tests {
         let (mut replica, mut follower) = (table(3, 1, 7), ServiceUpdateAssembler::default());
         let mut last = None;
         let mut extended = table(20, 2, 1);
-        extended.services.insert(AppId::new("/x"), table(1, 1, 9).services[&AppId::new("/a0")].clone());
-        let steps =
-            [table(20, 2, 1), extended, table(19, 2, 1), table(2_000, 5, 1), ServiceTable::default()];
+        extended
+            .services
+            .insert(AppId::new("/x"), table(1, 1, 9).services[&AppId::new("/a0")].clone());
+        let steps = [
+            table(20, 2, 1),
+            extended,
+            table(19, 2, 1),
+            table(2_000, 5, 1),
+            ServiceTable::default(),
+        ];
         let messages = [1, 1, 1, 3, 1];
         for (table, messages) in steps.into_iter().zip(messages) {
             let updates = ServiceUpdate::between(last.as_ref(), &table);

@@ -29,7 +29,8 @@ pub enum PeerRequest {
     /// The response is the same, starting with [`crate::message::StreamReply`]. Masters may send
     /// [`StreamRequest::Os`] and `StageOs` to a master without an agent, and a node may send any
     /// request to itself.
-    Machine(StreamRequest),
+    #[serde(rename = "Machine")]
+    Node(StreamRequest),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +41,8 @@ pub enum PeerReply {
         size: u64,
     },
     /// The image or blob is missing or incomplete on this node.
-    NotHeld,
+    #[serde(rename = "NotHeld")]
+    NotFound,
     /// Too many requests are being served.
     Busy,
     Failed(String),

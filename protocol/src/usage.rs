@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageReport {
-    pub machine: HostUsage,
+    #[serde(rename = "machine")]
+    pub host: HostUsage,
     pub tasks: Vec<TaskUsage>,
     /// CPU time of the tasks that have exited since the agent started.
     #[serde(default)]
-    pub ended_busy_ms: BTreeMap<AppId, u64>,
+    #[serde(rename = "endedBusyMs")]
+    pub exited_busy_ms: BTreeMap<AppId, u64>,
     /// The node's hardware readings.
     #[serde(default)]
     pub vitals: Vitals,
@@ -60,7 +62,8 @@ pub struct AppTraffic {
     /// Total time spent on requests, accumulated continuously, including requests that are in
     /// flight or never got a response. Older gateways do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub under_way_ms: Option<u64>,
+    #[serde(rename = "under_way_ms")]
+    pub in_flight_ms: Option<u64>,
     /// Connections and requests in flight, and the total started. Counted only for apps that scale
     /// to zero.
     #[serde(default)]

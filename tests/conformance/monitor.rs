@@ -40,8 +40,9 @@ fn prometheus_scrapes_what_it_discovers() {
     };
     eventually("metrics from both tasks", || {
         let found = query("query?query=sold_total")?["data"]["result"].as_array()?.clone();
-        let good =
-            found.iter().all(|series| series["value"][1] == "7" && series["metric"]["job"] == "marathon");
+        let good = found
+            .iter()
+            .all(|series| series["value"][1] == "7" && series["metric"]["job"] == "marathon");
         (found.len() == 2 && good).then_some(())
     });
 }

@@ -22,12 +22,17 @@ fn definition(node: &Node, id: &str) -> Value {
 /// Returns whether the response contains everything in the request. It may also contain defaults.
 fn is_superset(actual: &Value, expected: &Value) -> bool {
     match (actual, expected) {
-        (Value::Object(actual), Value::Object(expected)) => expected
-            .iter()
-            .all(|(key, expected)| actual.get(key).is_some_and(|actual| is_superset(actual, expected))),
+        (Value::Object(actual), Value::Object(expected)) => {
+            expected.iter().all(|(key, expected)| {
+                actual.get(key).is_some_and(|actual| is_superset(actual, expected))
+            })
+        }
         (Value::Array(actual), Value::Array(expected)) => {
             actual.len() == expected.len()
-                && actual.iter().zip(expected).all(|(actual, expected)| is_superset(actual, expected))
+                && actual
+                    .iter()
+                    .zip(expected)
+                    .all(|(actual, expected)| is_superset(actual, expected))
         }
         (Value::Number(actual), Value::Number(expected)) => actual.as_f64() == expected.as_f64(),
         (actual, expected) => actual == expected,

@@ -93,7 +93,11 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     wait_for_version("two");
     std::fs::write(node.root().join("end"), "").expect("it is written");
     for mut client in clients {
-        assert!(client.wait().expect("it ends").success(), "a request failed:\n{}", read_responses());
+        assert!(
+            client.wait().expect("it ends").success(),
+            "a request failed:\n{}",
+            read_responses()
+        );
     }
     assert_served_by(&node, port, &["two".to_string()].into());
 }

@@ -79,16 +79,17 @@ impl Cluster {
     pub fn leader_seen_by(&self, host: usize) -> Option<usize> {
         let leader = self.try_get(host, "/v2/leader")?["leader"].as_str()?.to_string();
         let leader_host = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
-        self.lab
-            .everyone()
-            .find(|host| self.lab.node(*host).name == leader_host || self.lab.address(*host) == leader_host)
+        self.lab.everyone().find(|host| {
+            self.lab.node(*host).name == leader_host || self.lab.address(*host) == leader_host
+        })
     }
 
     /// Waits until one of these hosts reports a leader among them, and that leader agrees.
     pub fn leader_among(&self, hosts: &[usize]) -> usize {
         self.wait_for(&format!("a leader among {hosts:?}"), || {
             let reported = hosts.iter().find_map(|host| self.leader_seen_by(*host));
-            reported.filter(|leader| hosts.contains(leader) && self.leader_seen_by(*leader) == reported)
+            reported
+                .filter(|leader| hosts.contains(leader) && self.leader_seen_by(*leader) == reported)
         })
     }
 

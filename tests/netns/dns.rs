@@ -11,7 +11,8 @@ fn resolve(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<St
     let mut client = cluster.lab.node(asker).inside("busybox");
     let output = client.args(["nslookup", "-type=a", name, server]).output().expect("busybox runs");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    let addresses = stdout.split("Name:").skip(1).filter_map(|entry| entry.split("Address: ").nth(1));
+    let addresses =
+        stdout.split("Name:").skip(1).filter_map(|entry| entry.split("Address: ").nth(1));
     let mut addresses: Vec<String> =
         addresses.map(|address| address.lines().next().unwrap_or_default().trim().into()).collect();
     addresses.sort();

@@ -71,7 +71,8 @@ fn tasks_survive_the_loss_and_return_of_all_masters() {
     let meanwhile = cluster.wait_for("the crashed task restarts", || {
         let now = cluster.sleepers("77013");
         let agent_tasks = now.get(&agent)?;
-        (agent_tasks.len() == before[&agent].len() && !agent_tasks.contains(&crashed)).then_some(now)
+        (agent_tasks.len() == before[&agent].len() && !agent_tasks.contains(&crashed))
+            .then_some(now)
     });
     cluster.lab.start(0..3);
     cluster.wait_healthy();

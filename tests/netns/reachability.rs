@@ -173,7 +173,8 @@ fn streams_and_image_loads_survive_a_joining_master() {
     running(&cluster, "ticks", 1);
     let stdout_file = tempfile::tempfile().expect("a file");
     let mut follow = cluster.lab.node(0).command(&["logs", "--stdout", "-f", "ticks"]);
-    let mut follow = follow.stdout(stdout_file.try_clone().expect("the same")).spawn().expect("starts");
+    let mut follow =
+        follow.stdout(stdout_file.try_clone().expect("the same")).spawn().expect("starts");
     for host in [1, 2] {
         cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
     }

@@ -155,7 +155,8 @@ fn warming(id: &str, port: u16, labels: &Value) -> Value {
 
 fn wait_for_instances(cluster: &Cluster, id: &str, desired: u32) {
     cluster.wait_for(&format!("{desired} instances of {id}"), || {
-        (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == desired).then_some(())
+        (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == desired)
+            .then_some(())
     });
 }
 

@@ -226,8 +226,9 @@ fn a_blocked_node_is_skipped(blocked: &str) {
     });
     let fetch_response = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
     // The task may be running before its server listens.
-    cluster
-        .wait_for("agent1 serves", || fetch_response().starts_with(cluster.lab.address(1)).then_some(()));
+    cluster.wait_for("agent1 serves", || {
+        fetch_response().starts_with(cluster.lab.address(1)).then_some(())
+    });
     for _ in 0..20 {
         let response = fetch_response();
         assert!(response.starts_with(cluster.lab.address(1)), "{response:?}");

@@ -37,7 +37,9 @@ fn the_web_ui_survives_master_failures() {
         println!("the browser asks: {line}");
         match line.as_str() {
             "kill the leader" => killed = vec![cluster.leader_among(&everyone)],
-            "kill all others" => killed = everyone.into_iter().filter(|host| *host != ui_host).collect(),
+            "kill all others" => {
+                killed = everyone.into_iter().filter(|host| *host != ui_host).collect()
+            }
             _ => {
                 cluster.lab.start(killed.drain(..));
                 cluster.leader_among(&everyone);

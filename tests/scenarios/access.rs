@@ -19,7 +19,10 @@ fn tasks_and_other_local_users_are_rejected() {
         let log = node.bramble(&["logs", "--stdout", "asks"]);
         Some(String::from_utf8_lossy(&log.stdout).into_owned()).filter(|log| log.ends_with('\n'))
     });
-    assert!(response.contains("a task may not use this API") && response.ends_with(" 401\n"), "{response}");
+    assert!(
+        response.contains("a task may not use this API") && response.ends_with(" 401\n"),
+        "{response}"
+    );
 
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", APPS_URL];
     let rejected = node.inside("setpriv").args(other).output().expect("setpriv runs");

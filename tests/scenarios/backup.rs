@@ -63,7 +63,8 @@ fn a_cluster_is_restored_from_a_backup() {
     for (id, host) in [("here", node.name.as_str()), ("there", "second")] {
         node.api("POST", "/v2/apps", Some(&app(id, host, cmd))).expect(201);
     }
-    let (local_tasks, remote_tasks) = (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
+    let (local_tasks, remote_tasks) =
+        (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
     wrote(&node, &remote_tasks[0], &digest);
     let token = good(&node.bramble(&["token"]));
 

@@ -42,7 +42,11 @@ fn bad_requests_are_explained_and_change_nothing() {
         let response = node.api(method, path, body);
         assert_eq!(response.status, status, "{method} {path}: {response:?}");
         assert!(response.json()["message"].is_string(), "{response:?}");
-        assert!(response.body.contains(expected), "{method} {path}: {expected} is not in {}", response.body);
+        assert!(
+            response.body.contains(expected),
+            "{method} {path}: {expected} is not in {}",
+            response.body
+        );
     }
     assert_eq!(node.get("/v2/apps")["apps"].as_array().map(Vec::len), Some(0));
     assert_eq!(node.get("/v2/deployments").as_array().map(Vec::len), Some(0));

@@ -91,7 +91,8 @@ fn a_cluster_member_ignores_bootstrap_files() {
     let log = node.log();
     let warned = log.lines().find(|line| line.contains("has NOT joined")).unwrap_or_default();
     let cluster_id = cluster_id.as_str().expect("an id");
-    for fragment in ["WARN", cluster_id, &foreign[10..22], "bramble reset-identity", "omit --token"] {
+    for fragment in ["WARN", cluster_id, &foreign[10..22], "bramble reset-identity", "omit --token"]
+    {
         assert!(warned.contains(fragment), "{fragment:?} is missing: {log}");
     }
 }

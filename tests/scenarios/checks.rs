@@ -122,7 +122,10 @@ fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
     };
     eventually("both checks to succeed", || both(true));
     let requests = server.take_requests();
-    assert!(["/up", "/alive"].iter().all(|path| requests.iter().any(|a| a == path)), "{requests:?}");
+    assert!(
+        ["/up", "/alive"].iter().all(|path| requests.iter().any(|a| a == path)),
+        "{requests:?}"
+    );
 
     server.set_response("HTTP/1.1 302 Found\r\nLocation: https://127.0.0.1:9443/elsewhere\r\n\r\n");
     server.take_requests();

@@ -170,7 +170,8 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     });
     first.stop(Signal::SIGKILL);
     eventually("the end of what does not run cut off", || {
-        (processes(&remote, &stops).is_empty() && processes(&remote, &single).is_empty()).then_some(())
+        (processes(&remote, &stops).is_empty() && processes(&remote, &single).is_empty())
+            .then_some(())
     });
     assert_tasks_survive_reconnect(&mut first, &remote, "kept", &retained, &pids);
     for (id, before) in [("stops", &stops), ("single", &single)] {

@@ -148,7 +148,10 @@ fn lifecycle_events_arrive_in_order() {
     let old = victim.split("._app.").next().expect("an instance").to_string();
     node.api("DELETE", &format!("/v2/apps/web/tasks/{victim}"), None).expect(200);
     let mut killed = Vec::new();
-    while ![DEATH[1], LIFE[4]].iter().all(|last_event| killed.iter().any(|e| short(e) == *last_event)) {
+    while ![DEATH[1], LIFE[4]]
+        .iter()
+        .all(|last_event| killed.iter().any(|e| short(e) == *last_event))
+    {
         killed.push(listener.next());
     }
     assert_eq!(of_instance(&killed, &old), DEATH);

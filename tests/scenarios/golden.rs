@@ -79,10 +79,16 @@ fn a_newer_key_gets_the_newer_form() {
     let response = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
     assert_eq!(response["labels"]["a"], "b");
     assert_eq!(response["maxLaunchDelaySeconds"], 7);
-    assert!(response.get("ports").is_none() && response.get("portDefinitions").is_some(), "{response}");
+    assert!(
+        response.get("ports").is_none() && response.get("portDefinitions").is_some(),
+        "{response}"
+    );
     // Typed clients write every key that they know, and need the form that has all of these keys.
     let request =
         r#"{"id":"typed","cmd":"sleep 100","mem":16,"cpus":0.1,"ports":null,"uris":null}"#;
     let response = node.api("POST", "/v2/apps", Some(request)).expect(201).json();
-    assert!(response["deployments"][0]["id"].is_string() && response["tasks"].is_array(), "{response}");
+    assert!(
+        response["deployments"][0]["id"].is_string() && response["tasks"].is_array(),
+        "{response}"
+    );
 }

@@ -178,7 +178,11 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
         ("parents", json!(["nobody"]), "unknown job nobody"),
         ("parents", json!(["good", "bad"]), "a dependency cycle"),
         ("container", json!({"image": "tool", "volumes": volumes}), "volumes(0)/readOnly"),
-        ("container", json!({"image": "tool", "volumes": persistent_volumes}), "cannot have persistent volumes"),
+        (
+            "container",
+            json!({"image": "tool", "volumes": persistent_volumes}),
+            "cannot have persistent volumes",
+        ),
     ] {
         let bad = json!({"name": "bad", "command": "true", field: value});
         let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, bad]));
@@ -204,7 +208,8 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     assert_eq!(job(&node, "hourly"), after_first_run);
     let with_args = json!({"command": "printf", "shell": false, "arguments": ["none"]});
     put(&node, "words", &with_args);
-    let expected = succeed(node.command(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
+    let expected =
+        succeed(node.command(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
     assert_eq!(expected, "[a b][][$HOME]");
     put(&node, "line", &json!({"command": "echo\n", "arguments": ["true"]}));
     assert_eq!(succeed(node.command(&["job", "run", "line"])), "true\n");

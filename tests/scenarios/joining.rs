@@ -78,7 +78,8 @@ fn masters_of_one_machine_know_each_other_without_multicast() {
     send(node.pid(), nix::sys::signal::Signal::SIGKILL);
     eventually("another leader", || {
         let masters = see("/v1/bramble/masters")?;
-        let is_other_leader = |master: &&Value| master["leader"] == true && master["name"] != node.name;
+        let is_other_leader =
+            |master: &&Value| master["leader"] == true && master["name"] != node.name;
         masters.as_array()?.iter().find(is_other_leader).map(drop)
     });
     for other in &mut others {
@@ -106,7 +107,10 @@ fn a_node_that_cannot_run_is_not_admitted_first() {
     let output = command.output().expect("it runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("holds tasks of another node") && stderr.contains("--run-dir"), "{stderr}");
+    assert!(
+        stderr.contains("holds tasks of another node") && stderr.contains("--run-dir"),
+        "{stderr}"
+    );
     let agents = node.get("/v1/bramble/status")["agents"].as_array().cloned().unwrap_or_default();
     assert!(agents.iter().all(|agent| agent["name"] != "lodger"), "{agents:?}");
     let listing = String::from_utf8(node.bramble(&["agents"]).stdout).expect("text");

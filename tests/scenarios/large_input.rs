@@ -85,7 +85,8 @@ fn control_characters_reach_neither_terminals_nor_the_log() {
         "jobs",
         "certificates",
     ];
-    let printed = commands.map(|command_line| node.succeeds(&command_line.split(' ').collect::<Vec<_>>()));
+    let printed =
+        commands.map(|command_line| node.succeeds(&command_line.split(' ').collect::<Vec<_>>()));
     for text in printed.iter().chain([&node.log()]) {
         assert!(!text.contains(['\u{1b}', '\u{9b}']) && !text.contains("\nforged"), "{text:?}");
     }

@@ -42,11 +42,15 @@ fn alerts_are_delivered_to_the_webhook() {
         let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let of_app =
             |problem: &Value| problem["kind"] == "app-waits" && problem["subject"] == "/big";
-        let mut all = all
-            .filter(|payload| payload["problems"].as_array().is_some_and(|all| all.iter().any(of_app)));
+        let mut all = all.filter(|payload| {
+            payload["problems"].as_array().is_some_and(|all| all.iter().any(of_app))
+        });
         all.next()
     });
-    assert!(payload["text"].as_str().is_some_and(|text| text.contains("bramble why big")), "{payload}");
+    assert!(
+        payload["text"].as_str().is_some_and(|text| text.contains("bramble why big")),
+        "{payload}"
+    );
     let job = r#"{"command": "exit 1", "retries": 0}"#;
     node.api("PUT", "/v1/bramble/jobs/broken", Some(job)).expect(200);
     node.api("POST", "/v1/bramble/jobs/broken/runs", None).expect(201);

@@ -15,7 +15,7 @@ const HERE: &str = r#"{"id":"here","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
 /// A master on one machine and an agent on another.
 struct MasterAndAgent {
     master: Node,
-    far: Node,
+    agent_node: Node,
     agent: Option<JoinedAgent>,
 }
 
@@ -26,13 +26,13 @@ impl MasterAndAgent {
         master.up();
         let http = ["--http", "0.0.0.0:8080"];
         let agent = Some(master.joined_by(&remote, "far", "10.99.0.1:7443", &http));
-        MasterAndAgent { master, far: remote, agent }
+        MasterAndAgent { master, agent_node: remote, agent }
     }
 
     /// Builds a CLI command that runs on the agent's host.
     fn command(&self, arguments: &[&str]) -> Command {
         let agent = self.agent.as_ref().expect("it runs");
-        let mut command = self.far.inside(&bramble().display().to_string());
+        let mut command = self.agent_node.inside(&bramble().display().to_string());
         command.arg("--run-dir").arg(&agent.run_dir).args(arguments).env_remove("BRAMBLE_URL");
         command
     }
@@ -81,7 +81,7 @@ fn an_agent_proxies_the_cluster_api() {
         return;
     }
     let two = MasterAndAgent::start();
-    let remote = &two.far;
+    let remote = &two.agent_node;
     assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
     let mut curl = remote.inside("curl");
     curl.args(["-sN", "-H", "Accept: text/event-stream", "http://localhost:8080/v2/events"]);
@@ -126,11 +126,11 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     }
     let mut two = MasterAndAgent::start();
     let app = APP.replace('\n', " ");
-    two.far.api("POST", "/v2/apps", Some(&app)).expect(201);
-    let before = two.far.running("there", 1).remove(0);
+    two.agent_node.api("POST", "/v2/apps", Some(&app)).expect(201);
+    let before = two.agent_node.running("there", 1).remove(0);
 
     two.master.stop(Signal::SIGKILL);
-    let response = two.far.api("GET", "/v2/tasks", None).expect(200);
+    let response = two.agent_node.api("GET", "/v2/tasks", None).expect(200);
     assert_eq!(response.header("x-bramble-stale"), Some("true"));
     assert!(response.header("warning").is_some_and(|w| w.starts_with("110 - ")), "{response:?}");
     let tasks = response.json()["tasks"].as_array().cloned().expect("a list");
@@ -138,14 +138,14 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     for key in ["id", "appId", "host", "slaveId", "state", "version", "ports"] {
         assert_eq!(tasks[0][key], before[key], "{key}");
     }
-    assert_eq!(two.far.tasks("there").len(), 1);
-    assert_eq!(two.far.api("GET", "/ping", None).expect(200).body, "pong");
+    assert_eq!(two.agent_node.tasks("there").len(), 1);
+    assert_eq!(two.agent_node.api("GET", "/ping", None).expect(200).body, "pong");
     for (method, path, body) in [
         ("GET", "/v2/apps", None),
         ("POST", "/v2/apps", Some(app.as_str())),
         ("GET", "/v2/apps/other/tasks", None),
     ] {
-        let rejected = two.far.api(method, path, body).expect(503);
+        let rejected = two.agent_node.api(method, path, body).expect(503);
         let message = rejected.json()["message"].as_str().unwrap_or_default().to_string();
         assert_eq!(message, "the only master known to this node is unreachable", "{method} {path}");
         assert_eq!(rejected.header("retry-after"), Some("1"));
@@ -163,18 +163,24 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     for args in ["status", "apps"].map(|args| [args]) {
         let output = two.command(&args).output().expect("a verb runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && stderr.contains("is unreachable"), "{args:?}: {stderr}");
-        assert!(stderr.contains("`bramble ps` shows this node's local tasks"), "{args:?}: {stderr}");
+        assert!(
+            !output.status.success() && stderr.contains("is unreachable"),
+            "{args:?}: {stderr}"
+        );
+        assert!(
+            stderr.contains("`bramble ps` shows this node's local tasks"),
+            "{args:?}: {stderr}"
+        );
     }
 
     two.master.up();
     eventually("a fresh answer", || {
-        let response = two.far.api("GET", "/v2/tasks", None);
+        let response = two.agent_node.api("GET", "/v2/tasks", None);
         let fresh = response.status == 200 && response.header("x-bramble-stale").is_none();
         (fresh && response.json()["tasks"][0]["id"] == before["id"]).then_some(())
     });
-    two.far.api("DELETE", "/v2/apps/there", None).expect(200);
-    eventually("no task", || two.far.tasks("there").is_empty().then_some(()));
+    two.agent_node.api("DELETE", "/v2/apps/there", None).expect(200);
+    eventually("no task", || two.agent_node.tasks("there").is_empty().then_some(()));
 }
 
 #[test]

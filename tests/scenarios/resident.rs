@@ -210,7 +210,11 @@ fn a_resident_instance_never_moves_to_another_agent() {
     let remote_dir = node.root().join("far");
     let mut command = node.inside(&bramble().display().to_string());
     command.args(["agent", "--name", "far", "--join", "127.0.0.1:7443", "--token", token.trim()]);
-    command.arg("--data-dir").arg(remote_dir.join("data")).arg("--run-dir").arg(remote_dir.join("run"));
+    command
+        .arg("--data-dir")
+        .arg(remote_dir.join("data"))
+        .arg("--run-dir")
+        .arg(remote_dir.join("run"));
     command.arg("--cgroup-parent").arg(format!("{}/far", node.cgroup_parent));
     command.args(["--quic", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

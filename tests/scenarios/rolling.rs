@@ -35,7 +35,8 @@ fn capacity_stays_within_its_bounds() {
     assert!(min_running >= 2 && max_total <= 5, "between {min_running} and {max_total} tasks");
     assert!(versions(&tasks).is_disjoint(&old));
     node.deployed();
-    let listed_versions = node.get("/v2/apps/web/versions")["versions"].as_array().expect("versions").clone();
+    let listed_versions =
+        node.get("/v2/apps/web/versions")["versions"].as_array().expect("versions").clone();
     assert_eq!(listed_versions.len(), 2);
     assert_eq!(listed_versions[0].as_str(), Some(version.as_str()));
 }

@@ -44,7 +44,7 @@ pub(crate) fn put(node: &Node, name: &str, value: &[u8]) -> String {
 /// Collects what the API shows, and what the event stream has sent so far.
 struct LeakDetector {
     curl: Child,
-    said: tempfile::NamedTempFile,
+    output: tempfile::NamedTempFile,
 }
 
 impl LeakDetector {
@@ -59,11 +59,11 @@ impl LeakDetector {
             let text = std::fs::read_to_string(capture.path()).ok()?;
             text.contains("event_stream_attached").then_some(())
         });
-        LeakDetector { curl, said: capture }
+        LeakDetector { curl, output: capture }
     }
 
     fn assert_no_leak(&self, node: &Node) {
-        let mut captured = std::fs::read(self.said.path()).expect("what was said is there");
+        let mut captured = std::fs::read(self.output.path()).expect("what was said is there");
         assert!(contains(&captured, b"vaulted"), "the stream says nothing of the app");
         for path in [
             "/v2/apps?embed=apps.tasks&embed=apps.lastTaskFailure",
@@ -134,7 +134,9 @@ fn logs(node: &Node, task: &str) -> String {
 
 fn wait_for_expected_output(node: &Node, task: &str, password: &str) {
     let expected = expected_output(password);
-    eventually("what the task says of its secrets", || (logs(node, task) == expected).then_some(()));
+    eventually("what the task says of its secrets", || {
+        (logs(node, task) == expected).then_some(())
+    });
 }
 
 /// Kills every process: after PIDs wrap around, the lowest one may be a health check.
@@ -160,7 +162,11 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     let task = only_task(&node);
     wait_for_expected_output(&node, &task, PASSWORD);
     let exec_output = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
-    assert_eq!(String::from_utf8_lossy(&exec_output.stdout), expected_output(PASSWORD), "{exec_output:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&exec_output.stdout),
+        expected_output(PASSWORD),
+        "{exec_output:?}"
+    );
     eventually("a health check that sees the variable", || {
         let tasks = node.tasks("vaulted");
         (tasks[0]["healthCheckResults"][0]["alive"] == true).then_some(())
@@ -209,7 +215,11 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     // A new value is only for new tasks.
     assert!(put(&node, "prod/password", b"changed").contains("until you restart /vaulted"));
     let exec_output = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
-    assert_eq!(String::from_utf8_lossy(&exec_output.stdout), expected_output(PASSWORD), "{exec_output:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&exec_output.stdout),
+        expected_output(PASSWORD),
+        "{exec_output:?}"
+    );
     node.deployed();
     let restarted = node.bramble(&["restart", "vaulted"]);
     assert!(restarted.status.success(), "{restarted:?}");
@@ -308,7 +318,9 @@ fn containers_of_a_pod_have_their_own_secrets() {
         std::fs::read_to_string(path.join("stdout")).ok().filter(|text| !text.is_empty())
     };
     let expected = expected_output(PASSWORD);
-    eventually("what the pod's container says", || (output_of("keeper")? == expected).then_some(()));
+    eventually("what the pod's container says", || {
+        (output_of("keeper")? == expected).then_some(())
+    });
     let other = eventually("what its neighbour says", || output_of("other"));
     assert!(other.starts_with("<>\n") && !other.contains("key.pem"), "{other}");
     nothing_is_written(&node);

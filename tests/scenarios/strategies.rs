@@ -176,7 +176,10 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
         assert_eq!(failed.status.code(), Some(1), "{labels}: {failed:?}");
         // The text depends on whether the client still sees the rollback in progress.
         let stderr = errors(&failed);
-        assert!(stderr.contains("rolling back") || stderr.contains("rolled back"), "{labels}: {stderr}");
+        assert!(
+            stderr.contains("rolling back") || stderr.contains("rolled back"),
+            "{labels}: {stderr}"
+        );
         events.wait_for("The new version of /web was not healthy within 3 s");
         node.deployed();
         assert_eq!(ids(&node.running("web", 2)), before, "{labels}: the old ones never stopped");

@@ -81,7 +81,10 @@ fn a_dry_run_says_where_and_changes_nothing() {
     node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(409);
     let more = r#"{"instances":3}"#;
     let response = node.api("PUT", "/v2/apps/small?dryRun=true", Some(more)).expect(200).json();
-    assert_eq!((&response["wanted"], &response["placements"][0]["instances"]), (&1.into(), &1.into()));
+    assert_eq!(
+        (&response["wanted"], &response["placements"][0]["instances"]),
+        (&1.into(), &1.into())
+    );
     assert_eq!(node.get("/v2/apps/small")["app"]["instances"], 2);
     assert_eq!(node.get("/v2/apps/small/versions")["versions"].as_array().map(Vec::len), Some(1));
 }

@@ -363,8 +363,10 @@ impl Node {
     pub fn running(&self, app: &str, count: usize) -> Vec<Value> {
         eventually(&format!("the end of {app}'s deployment\n{}", self.log()), || {
             let deployments = self.get("/v2/deployments");
-            let mut affected =
-                deployments.as_array()?.iter().flat_map(|deployment| deployment["affectedApps"].as_array());
+            let mut affected = deployments
+                .as_array()?
+                .iter()
+                .flat_map(|deployment| deployment["affectedApps"].as_array());
             let app_id = format!("/{app}");
             (!affected.any(|apps| apps.iter().any(|id| *id == app_id.as_str()))).then_some(())
         });

@@ -71,7 +71,9 @@ pub fn pages() -> Vec<Source> {
     for directory in ["docs", "docs/guides", "docs/reference", "docs/internals"] {
         let entries = fs::read_dir(top().join(directory)).expect("there are pages");
         let entries = entries.map(|entry| entry.expect("the tree can be read").path());
-        paths.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
+        paths.extend(
+            entries.filter(|path| path.extension().is_some_and(|extension| extension == "md")),
+        );
     }
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).expect("pages are UTF-8");

@@ -45,8 +45,14 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppReco
     let path = format!("/v2/apps{}", UrlPart(id.as_str()));
     let action = |label, method, suffix: &str, body: &str, confirm: Option<&str>| {
         let (path, body) = (format!("{path}{suffix}"), body.to_string());
-        Action { label, method, path, body, confirm: confirm.map(|prompt| format!("{id}: {prompt}")) }
-            .to_string()
+        Action {
+            label,
+            method,
+            path,
+            body,
+            confirm: confirm.map(|prompt| format!("{id}: {prompt}")),
+        }
+        .to_string()
     };
     let count = format!(
         "type=\"number\" min=\"0\" max=\"10000\" value=\"{}\" required",
@@ -70,8 +76,10 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppReco
         Text(texts.edit)
     );
     html += &action(texts.destroy, "DELETE", "", "", Some(texts.destroy_asks));
-    for deployment in
-        snapshot.state.deployments_touching(id).filter(|_| snapshot.state.staged_rollout(id).is_some())
+    for deployment in snapshot
+        .state
+        .deployments_touching(id)
+        .filter(|_| snapshot.state.staged_rollout(id).is_some())
     {
         for (label, operation) in [(texts.promote, "promote"), (texts.withdraw, "withdraw")] {
             let path =
@@ -91,7 +99,7 @@ fn addresses(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) ->
         add!(html, " <a href=\"{}\" rel=\"noreferrer\">{}</a>", Text(&url), Text(&url));
     };
     for port in services::ports_of(snapshot.state, id) {
-        let is_served = |number: &u16| !port.taken.contains_key(number);
+        let is_served = |number: &u16| !port.conflicts.contains_key(number);
         if port.options.open_to == PortExposure::Network {
             port.numbers()
                 .filter(is_served)

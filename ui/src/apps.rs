@@ -24,7 +24,9 @@ pub fn status_indicator(
     let of = |class, sign, label| StatusIndicator { class, symbol: sign, label };
     match task.state {
         _ if instance.goal != Goal::Running => of("stops", "&#9662;", texts.stopping),
-        _ if state.away.contains_key(&task.agent_id) => of("bad", "?", texts.unreachable),
+        _ if state.unreachable_since.contains_key(&task.agent_id) => {
+            of("bad", "?", texts.unreachable)
+        }
         TaskState::Running if task.healthy == Some(false) => of("bad", "&#10005;", texts.unhealthy),
         TaskState::Running if task.healthy == Some(true) => of("good", "&#10003;", texts.healthy),
         TaskState::Running => of("good", "&#9679;", texts.running),
@@ -131,7 +133,7 @@ pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) 
     let counts = state.counts(id);
     let label = match () {
         () if state.deployments_touching(id).next().is_some() => texts.deploying,
-        () if record.sleeps => texts.asleep,
+        () if record.scaled_to_zero => texts.asleep,
         () if record.app.instances == 0 => texts.suspended,
         () if counts.unhealthy > 0 => texts.unhealthy,
         () if counts.running < record.app.instances => texts.waiting,

@@ -7,7 +7,8 @@ use bramble_core::model::{ActionKind, Deployment, Role};
 
 pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let mut all: Vec<&Deployment> = snapshot.state.deployments.values().map(|entry| &**entry).collect();
+    let mut all: Vec<&Deployment> =
+        snapshot.state.deployments.values().map(|entry| &**entry).collect();
     all.sort_by_key(|deployment| deployment.version);
     let html: String = all.into_iter().map(|entry| section(request, entry)).collect();
     match html.is_empty() {

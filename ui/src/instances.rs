@@ -76,7 +76,8 @@ fn row(
     if request.may(Role::Operate, id) {
         let container_task_id = |container: &str| task.id.of_container(container);
         let containers = record.app.pod.iter().flat_map(|pod| &pod.containers);
-        let mut tasks: Vec<TaskId> = containers.filter_map(|item| container_task_id(&item.name)).collect();
+        let mut tasks: Vec<TaskId> =
+            containers.filter_map(|item| container_task_id(&item.name)).collect();
         if tasks.is_empty() {
             tasks.push(task.id.clone());
         }
@@ -106,7 +107,7 @@ fn row(
 fn last_exit(texts: &Texts, record: &AppRecord, instance: &Instance) -> String {
     let of_instance = |exit: &&TaskExit| exit.task_id.instance().as_ref() == Some(&instance.id);
     record
-        .ends
+        .exits
         .iter()
         .rfind(of_instance)
         .map(|exit| describe(texts, exit.reason, &exit.message))
@@ -122,13 +123,13 @@ fn runs_before(task: &TaskId) -> u32 {
 /// Renders the tasks that exited unexpectedly, with their last output. The section starts expanded
 /// unless `runs` indicates that the app is running.
 pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
-    if record.ends.is_empty() {
+    if record.exits.is_empty() {
         return String::new();
     }
     let texts = request.texts;
     let open = if runs { "" } else { " open" };
     let mut html = format!("<details{open}><summary>{}</summary><ul>", Text(texts.ended));
-    for exit in record.ends.iter().rev() {
+    for exit in record.exits.iter().rev() {
         add!(
             html,
             "<li>{} {}: {} <a href=\"/ui/api/v1/bramble/tasks/{}/logs\">{}</a>",
@@ -138,8 +139,8 @@ pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> Str
             UrlPart(exit.task_id.as_str()),
             Text(texts.logs)
         );
-        if !exit.last_words.is_empty() {
-            add!(html, "<pre>{}</pre>", Text(&exit.last_words));
+        if !exit.last_output.is_empty() {
+            add!(html, "<pre>{}</pre>", Text(&exit.last_output));
         }
         html += "</li>";
     }

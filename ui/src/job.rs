@@ -130,7 +130,8 @@ fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instan
     };
     let mut html =
         format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(label));
-    let waits = || run_pending_reason(snapshot.state, snapshot.offers.to_vec(), instance, snapshot.now);
+    let waits =
+        || run_pending_reason(snapshot.state, snapshot.offers.to_vec(), instance, snapshot.now);
     let message = task.map_or_else(waits, |task| task.message.clone());
     if !message.is_empty() {
         add!(html, "<br><small>{}</small>", Text(message));

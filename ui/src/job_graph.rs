@@ -21,7 +21,8 @@ const NAME_CHARS: usize = 22;
 /// none or too many.
 pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
     let links: Vec<(&JobName, &JobName)> = found.iter().flat_map(|record| links(record)).collect();
-    let names: BTreeSet<&JobName> = links.iter().flat_map(|(source, other)| [*source, *other]).collect();
+    let names: BTreeSet<&JobName> =
+        links.iter().flat_map(|(source, other)| [*source, *other]).collect();
     if names.is_empty() || names.len() > JOBS_MAX {
         return String::new();
     }
@@ -44,7 +45,8 @@ pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRec
         Text(texts.who_waits)
     );
     for (parent, child) in &links {
-        let (Some((x, y)), Some((to_x, to_y))) = (positions.get(parent), positions.get(child)) else {
+        let (Some((x, y)), Some((to_x, to_y))) = (positions.get(parent), positions.get(child))
+        else {
             continue;
         };
         let (x, y, to_y) = (x + WIDTH, y + HEIGHT / 2, to_y + HEIGHT / 2);

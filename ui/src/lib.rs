@@ -90,7 +90,8 @@ impl Request<'_> {
 
     /// Whether the user has at least this role in any group.
     pub fn may_somewhere(&self, role: Role) -> bool {
-        self.user.is_none_or(|(_, permissions)| permissions.values().any(|granted| *granted >= role))
+        self.user
+            .is_none_or(|(_, permissions)| permissions.values().any(|granted| *granted >= role))
     }
 }
 

@@ -32,12 +32,13 @@ fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String 
     let step_s = span.step_s();
     let begin = now_s.saturating_sub(step_s * span.steps() as u64);
     let mut html = String::from("<div class=\"charts\">");
-    let mut chart = |name: &str, format_value: fn(f64) -> String, value: &dyn Fn(&UsageStep) -> f64| {
+    let mut chart = |name: &str,
+                     format_value: fn(f64) -> String,
+                     value: &dyn Fn(&UsageStep) -> f64| {
         let at = |index: usize| now_s.saturating_sub(index as u64 * step_s);
         let points = steps.iter().enumerate().rev().map(|(index, step)| (at(index), value(step)));
         let points: Vec<(u64, f64)> = points.collect();
-        html +=
-            &line(&Line { name, points: &points, format_value }, begin, now_s, step_s * 2);
+        html += &line(&Line { name, points: &points, format_value }, begin, now_s, step_s * 2);
     };
     let rate = |count: u32| f64::from(count) / step_s as f64;
     chart(texts.cpus, |value| cores(value as u64), &|step| f64::from(step.cpu_milli));
@@ -62,7 +63,8 @@ pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
             _ => texts.follows,
         };
         // The responding master has no last-contact time for itself.
-        let unreachable = master.heard_seconds_ago.is_none_or(|seconds| seconds > 5) && !master.answers;
+        let unreachable =
+            master.heard_seconds_ago.is_none_or(|seconds| seconds > 5) && !master.answers;
         add!(
             html,
             "<tr><th scope=\"row\">{}</th><td>{}{}</td><td>{}</td></tr>",

@@ -59,7 +59,10 @@ fn own(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> Strin
         method: "PUT",
         path: "/v1/bramble/whoami/tokens/{token}".into(),
         body: r#"{"days":"{+days}","currentPassword":"{current}"}"#,
-        fields: format!("{name_field}{days}{}", current(CURRENT_PASSWORD.trim_end_matches(" required"))),
+        fields: format!(
+            "{name_field}{days}{}",
+            current(CURRENT_PASSWORD.trim_end_matches(" required"))
+        ),
         result_field: "token",
     };
     let user = snapshot.state.users.get(name);
@@ -102,7 +105,9 @@ fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     }
     let grades: String = [("view", texts.view), ("operate", texts.operate), ("admin", texts.admin)]
         .iter()
-        .map(|(role_name, role_label)| format!("<option value=\"{role_name}\">{}</option>", Text(role_label)))
+        .map(|(role_name, role_label)| {
+            format!("<option value=\"{role_name}\">{}</option>", Text(role_label))
+        })
         .collect();
     let name = Field { label: texts.name, name: "name", attributes: "required" };
     let role = format!(
@@ -131,7 +136,7 @@ fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
 fn row(request: Request<'_>, name: &str, user: &User) -> String {
     let texts = request.texts;
     let mut html = format!("<tr><th scope=\"row\">{}</th><td>", Text(name));
-    for (group, role) in &user.rights {
+    for (group, role) in &user.permissions {
         let role = match role {
             Role::View => texts.view,
             Role::Operate => texts.operate,

@@ -161,14 +161,15 @@ fn buttons_are_hidden_without_permission() {
         vitals: &vitals,
         now: Time(5),
     };
-    let permissions = |role| Permissions::from([(bramble_core::model::GroupId::new("/shop"), role)]);
+    let permissions =
+        |role| Permissions::from([(bramble_core::model::GroupId::new("/shop"), role)]);
     for (role, path, buttons) in [
         (Role::View, "apps/shop/web", false),
         (Role::Operate, "apps/shop/web", true),
         (Role::Operate, "machines/pi-1", false),
     ] {
-        let html =
-            render_with_permissions(snapshot, path, Language::English, &permissions(role)).expect("a view");
+        let html = render_with_permissions(snapshot, path, Language::English, &permissions(role))
+            .expect("a view");
         assert_eq!(html.contains("data-method"), buttons, "{path}: {html}");
     }
 }

@@ -63,9 +63,9 @@ fn history(request: Request<'_>, record: &AppRecord) -> String {
     for note in record.notes.iter().rev() {
         let who = note.user.as_deref().unwrap_or(texts.this_machine);
         let by = |action: &str| format!("{who} ({}): {action}", note.from);
-        let what = match &note.deed {
+        let what = match &note.entry {
             AuditEntry::Deployed => by(texts.deployed),
-            AuditEntry::TakenBack => by(texts.take_back),
+            AuditEntry::RolledBack => by(texts.take_back),
             AuditEntry::Promoted => by(texts.promote),
             AuditEntry::Stopped { .. } => by(texts.kill),
             AuditEntry::Scaled { before, instances, reason } => {

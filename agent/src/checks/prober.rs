@@ -103,7 +103,8 @@ impl<P: CommandRunner> Prober<P> {
         let mut due = started_at + initial_delay(&check);
         let mut early = self.assignment.spec.probe_early;
         loop {
-            let at = if early { due.min(Instant::now() + early_probe_delay(started_at)) } else { due };
+            let at =
+                if early { due.min(Instant::now() + early_probe_delay(started_at)) } else { due };
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
@@ -136,8 +137,12 @@ impl<P: CommandRunner> Prober<P> {
                 return;
             }
             let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
-            tokio::time::sleep(if early { usual.min(early_probe_delay(started_at)) } else { usual })
-                .await;
+            tokio::time::sleep(if early {
+                usual.min(early_probe_delay(started_at))
+            } else {
+                usual
+            })
+            .await;
         }
     }
 

@@ -102,10 +102,10 @@ fn a_restarted_agent_resumes_its_checks() {
     let spec = spec(vec![check(HealthCheckKind::Http)]);
     let checks = Checks::resume(&spec, resumed(Some(reported.clone())), mpsc::channel(1).1);
     assert_eq!(checks.reported, reported);
-    assert_eq!(checks.healths[0].consecutive_failures, 1);
+    assert_eq!(checks.health[0].consecutive_failures, 1);
     // Probes that do not match the definitions are ignored.
     let other = ProbeReport { readiness: vec![], ..reported };
     let checks = Checks::resume(&spec, resumed(Some(other)), mpsc::channel(1).1);
     assert!(!checks.reported.readiness[0].ready);
-    assert_eq!(checks.healths[0].alive, None);
+    assert_eq!(checks.health[0].alive, None);
 }

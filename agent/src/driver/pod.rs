@@ -66,7 +66,9 @@ async fn create_all(
         for task in &pod.spec.pod {
             driver.configure_dns(&member(pod, task)).await;
         }
-        let connected = created.drain(..).map(|unconnected| driver.with_address(unconnected, Some(ip), gateway));
+        let connected = created
+            .drain(..)
+            .map(|unconnected| driver.with_address(unconnected, Some(ip), gateway));
         *created = connected.collect();
     }
     Ok(())

@@ -57,7 +57,7 @@ pub(super) async fn recover(
 async fn inspect(driver: &ContainerDriver, id: &str) -> RecoveredState {
     match driver.runtime.adopt(id).await {
         Ok(Adopted::Live(handle)) => RecoveredState::Live(handle),
-        Ok(Adopted::Ended(record)) => RecoveredState::Ended(record),
+        Ok(Adopted::Exited(record)) => RecoveredState::Ended(record),
         Ok(Adopted::Dead) => {
             // The container's processes may still be running even though its executor has exited.
             clean_runtime(&driver.runtime, &TaskId::new(id)).await;

@@ -83,7 +83,7 @@ mod tests {
             ip: [10, 0, 0, 1].into(),
             agent: true,
             master: true,
-            leads: true,
+            is_leader: true,
         };
         let table = ServiceTable { nodes: Arc::new(vec![node]), ..<_>::default() };
         let certificates = BTreeMap::from([("a.lan".to_string(), Secret::new(b"PEM".to_vec()))]);

@@ -68,7 +68,8 @@ impl Hardware {
     /// because attributes are persisted.
     pub fn attributes(&self) -> BTreeMap<String, String> {
         let Vitals { undervoltage, throttled, wear_percent, page_bytes, .. } = &self.vitals;
-        let yes_no = |occurrence: Occurrence| if occurrence == Occurrence::Never { "no" } else { "yes" };
+        let yes_no =
+            |occurrence: Occurrence| if occurrence == Occurrence::Never { "no" } else { "yes" };
         let mut attributes = BTreeMap::new();
         let mut set = |name: &str, value: Option<String>| {
             if let Some(value) = value {
@@ -127,13 +128,7 @@ impl HardwareWatcher {
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let latest = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
         let alerts = watch::Sender::default();
-        Self {
-            root: root.to_path_buf(),
-            data: data.to_path_buf(),
-            memory_limits,
-            latest: latest,
-            alerts,
-        }
+        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, latest, alerts }
     }
 
     /// Returns the sender for host alerts, which are included in subsequent readings.
@@ -199,7 +194,8 @@ fn log_changes(before: &Hardware, now: &Hardware) {
     let troubles = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
     if troubles(&before.vitals) != troubles(&now.vitals) {
         let (undervoltage, throttled) = troubles(&now.vitals);
-        let label = |occurrence: Option<Occurrence>| occurrence.map_or("unknown", Occurrence::as_str);
+        let label =
+            |occurrence: Option<Occurrence>| occurrence.map_or("unknown", Occurrence::as_str);
         tracing::warn!(
             undervoltage = label(undervoltage),
             throttled = label(throttled),

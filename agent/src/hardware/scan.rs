@@ -58,7 +58,9 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     for path in ports.filter(is_onboard) {
         let present = text(&path.join("type")).as_deref() != Some(NO_UART)
             && !consoles.contains(&name(&path).as_str());
-        found.extend(present.then(|| onboard_device("serial", &name(&path), &path, false)).flatten());
+        found.extend(
+            present.then(|| onboard_device("serial", &name(&path), &path, false)).flatten(),
+        );
     }
     for path in sysfs.list("class/i2c-dev").into_iter().filter(is_onboard) {
         let number = name(&path).trim_start_matches("i2c-").to_string();
@@ -101,7 +103,7 @@ fn usb(path: &Path) -> Option<Device> {
     // that had it open has lost its handle.
     let devnum: u32 = number(&path.join("devnum")).unwrap_or(0);
     let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&numbers), name(path));
-    let offered = OfferedDevice { key, ids, shared: false, taken: false };
+    let offered = OfferedDevice { key, ids, shared: false, in_use: false };
     (!nodes.is_empty()).then_some(Device { offered, nodes })
 }
 
@@ -112,7 +114,7 @@ fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option
     let mut ids = vec![format!("{kind}:{number}")];
     ids.extend(hardware_name(path).map(|hardware| format!("{kind}:{hardware}")));
     let key = format!("{}@{}", ids[0], node.name);
-    let offered = OfferedDevice { key, ids, shared, taken: false };
+    let offered = OfferedDevice { key, ids, shared, in_use: false };
     Some(Device { offered, nodes: vec![node] })
 }
 

@@ -62,7 +62,7 @@ fn a_usb_device_is_detected_with_its_device_nodes() {
     let Device { offered, nodes } = &found[0];
     assert_eq!(offered.key, "usb:10c4:ea60:AB01@1-1.4#4");
     assert_eq!(offered.ids, ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01"]);
-    assert!(!offered.shared && !offered.taken);
+    assert!(!offered.shared && !offered.in_use);
     let device_nodes: Vec<(&str, u32, u32)> =
         nodes.iter().map(|n| (n.name.as_str(), n.major, n.minor)).collect();
     assert_eq!(device_nodes, [("ttyUSB0", 188, 0), ("bus/usb/001/004", 189, 3)]);

@@ -25,7 +25,7 @@ pub struct HolderQuery {
 /// Connects the image store with the current session, if there is one.
 #[derive(Debug, Default)]
 pub struct Exchange {
-    held: watch::Sender<Arc<Vec<HeldImage>>>,
+    local_images: watch::Sender<Arc<Vec<HeldImage>>>,
     pending: Mutex<PendingQueries>,
     changed: watch::Sender<u64>,
 }
@@ -41,11 +41,11 @@ struct PendingQueries {
 impl Exchange {
     /// Returns a receiver for the list of images on this node.
     pub fn held(&self) -> watch::Receiver<Arc<Vec<HeldImage>>> {
-        self.held.subscribe()
+        self.local_images.subscribe()
     }
 
     pub(super) fn set_held(&self, images: Vec<HeldImage>) {
-        self.held.send_replace(Arc::new(images));
+        self.local_images.send_replace(Arc::new(images));
     }
 
     /// Queries the leader for the nodes that have an image. Returns `None` if no leader responds.

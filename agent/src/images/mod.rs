@@ -357,7 +357,11 @@ impl Images {
     ///
     /// # Errors
     /// The reference is invalid.
-    pub async fn parts(&self, reference: &str, local_name: &str) -> Result<Option<PeerImage>, ImageError> {
+    pub async fn parts(
+        &self,
+        reference: &str,
+        local_name: &str,
+    ) -> Result<Option<PeerImage>, ImageError> {
         let (store, reference) = (Arc::clone(&self.store), reference.parse::<ImageReference>()?);
         let lookup = move || store.parts(&reference);
         let parts = tokio::task::spawn_blocking(lookup).await.map_err(|_| ImageError::Stopped)?;

@@ -36,7 +36,7 @@ const NAMED_MAX: usize = 4;
 /// Fetches images from peer nodes.
 pub(super) struct PeerFetcher {
     links: Arc<Links>,
-    own: NodeId,
+    node_id: NodeId,
     exchange: Arc<Exchange>,
     bans: Mutex<BTreeMap<(NodeId, String), Instant>>,
 }
@@ -86,7 +86,7 @@ impl FetchAttempts {
 
 impl PeerFetcher {
     pub(super) fn new(links: Arc<Links>, local_id: NodeId, exchange: Arc<Exchange>) -> Self {
-        Self { links, own: local_id, exchange, bans: Mutex::default() }
+        Self { links, node_id: local_id, exchange, bans: Mutex::default() }
     }
 
     /// Fetches an image from a node that holds it. Holders are found through the leader, or by
@@ -225,8 +225,14 @@ impl PeerFetcher {
 
     fn known_nodes(&self) -> Vec<NodeId> {
         let mut observations = self.links.directory().observations();
-        observations.retain(|observations| observations.node_id != self.own && observations.role != NodeRole::Master);
-        observations.into_iter().map(|observations| observations.node_id).take(QUERIED_NODES_MAX).collect()
+        observations.retain(|observations| {
+            observations.node_id != self.node_id && observations.role != NodeRole::Master
+        });
+        observations
+            .into_iter()
+            .map(|observations| observations.node_id)
+            .take(QUERIED_NODES_MAX)
+            .collect()
     }
 
     /// Queries nodes for their copy of an image. Sorts the offers newest image first; ties keep the
@@ -239,7 +245,7 @@ impl PeerFetcher {
     ) -> Vec<PeerOffer> {
         let candidates: Vec<NodeId> = candidates
             .into_iter()
-            .filter(|node| *node != self.own && !self.is_banned(node, reference))
+            .filter(|node| *node != self.node_id && !self.is_banned(node, reference))
             .collect();
         tried.queried |= !candidates.is_empty();
         tried.nodes.extend(candidates.iter().cloned());

@@ -52,7 +52,7 @@ pub(super) async fn query_image(
             let name = image.node_name.clone();
             Ok(Some(PeerOffer { node: node.clone(), name, parts: parts(image)? }))
         }
-        PeerReply::NotHeld | PeerReply::NotUnderstood => Ok(None),
+        PeerReply::NotFound | PeerReply::NotUnderstood => Ok(None),
         PeerReply::Busy => Err(PeerQueryError::Response("busy".into())),
         PeerReply::Failed(reason) => Err(PeerQueryError::Response(reason)),
         PeerReply::Blob { .. } => Err(PeerQueryError::Response("unexpected response type".into())),
@@ -95,7 +95,7 @@ impl BlobSource for PeerSource<'_> {
         match reply {
             PeerReply::Blob { .. } => Ok(receive),
             PeerReply::Busy => Err(io::ErrorKind::ResourceBusy.into()),
-            PeerReply::NotHeld => Err(io::ErrorKind::NotFound.into()),
+            PeerReply::NotFound => Err(io::ErrorKind::NotFound.into()),
             PeerReply::Failed(reason) => Err(io::Error::other(reason)),
             PeerReply::Image(_) | PeerReply::NotUnderstood => {
                 Err(io::ErrorKind::InvalidData.into())

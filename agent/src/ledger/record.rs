@@ -57,7 +57,8 @@ pub struct TaskRecord {
     pub restarts: u32,
     /// The last reported exit, even if the task has been restarted since.
     #[serde(default)]
-    pub last_end: String,
+    #[serde(rename = "last_end")]
+    pub last_exit: String,
 }
 
 /// A single ledger mutation.

@@ -22,7 +22,7 @@ fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
         containers: Vec::new(),
         size: None,
         restarts: 0,
-        last_words: String::new(),
+        last_output: String::new(),
     }
 }
 
@@ -40,7 +40,7 @@ fn facts(sequence: u32) -> TaskRecord {
         size: None,
         ran: false,
         restarts: 0,
-        last_end: String::new(),
+        last_exit: String::new(),
     }
 }
 

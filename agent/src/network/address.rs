@@ -141,7 +141,7 @@ pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
 /// overlap `in_use`, because those belong to other networks.
 pub fn remote_ranges(share: SubnetShare, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let assigned = u32::from(share.given).max(GIVEN_MIN).next_power_of_two();
+    let assigned = u32::from(share.assigned).max(GIVEN_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(assigned.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
         .into_iter()
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn no_two_agents_share_a_subnet() {
-        let share = |number, assigned| SubnetShare { number, given: assigned };
+        let share = |number, assigned| SubnetShare { number, assigned };
         let first = |number| shares(share(number, 0)).next();
         let mut seen = BTreeSet::new();
         for number in 0..256 {

@@ -196,7 +196,11 @@ impl Network {
     /// # Errors
     /// The kernel rejects the request.
     pub async fn unpublish(&self, task_id: &TaskId) -> Result<(), NetworkError> {
-        let ports = self.tasks().get(task_id).map(|attachment| attachment.ports.clone()).unwrap_or_default();
+        let ports = self
+            .tasks()
+            .get(task_id)
+            .map(|attachment| attachment.ports.clone())
+            .unwrap_or_default();
         let bridge = self.bridge.lock().await.clone();
         let Some(bridge) = bridge.filter(|_| !ports.is_empty()) else { return Ok(()) };
         bridge.publishing.change(|maps| maps.retain(|key, _| !ports.contains(key)));
@@ -346,7 +350,8 @@ impl Network {
         let keys: Vec<_> = targets(ports, Ipv4Addr::UNSPECIFIED).into_keys().collect();
         let mut tasks = self.tasks();
         for &(transport, port) in &keys {
-            let holder = tasks.iter().find(|(_, attachment)| attachment.ports.contains(&(transport, port)));
+            let holder =
+                tasks.iter().find(|(_, attachment)| attachment.ports.contains(&(transport, port)));
             if let Some((by, _)) = holder {
                 return Err(NetworkError::PortPublished { transport, port, by: by.clone() });
             }

@@ -19,7 +19,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) async fn describe(images: &Images, name: &str, reference: &str) -> PeerReply {
     match images.parts(reference, name).await {
         Ok(Some(image)) => PeerReply::Image(image),
-        Ok(None) => PeerReply::NotHeld,
+        Ok(None) => PeerReply::NotFound,
         Err(error) => PeerReply::Failed(error.reason()),
     }
 }
@@ -33,7 +33,7 @@ pub(super) async fn send(
 ) -> Result<(), PeerError> {
     let (file, size) = match images.blob(digest).await {
         Ok(Some(found)) => found,
-        Ok(None) => return Ok(write_frame(send, &PeerReply::NotHeld).await?),
+        Ok(None) => return Ok(write_frame(send, &PeerReply::NotFound).await?),
         Err(error) => return Ok(write_frame(send, &PeerReply::Failed(error.reason())).await?),
     };
     if offset > size {

@@ -61,8 +61,16 @@ fn node(ca: &ClusterCa, name: &str, mode: ServeMode) -> Arc<Node> {
     images.enable_peer_fetch(Arc::clone(&links), id.clone());
     let peers = Arc::new(PeerServer::new(Arc::clone(&images), name.to_owned()));
     let (offsets, busy) = (Mutex::default(), AtomicUsize::new(0));
-    let node =
-        Arc::new(Node { id, images, peers, endpoint, links, requested_offsets: offsets, busy, dir });
+    let node = Arc::new(Node {
+        id,
+        images,
+        peers,
+        endpoint,
+        links,
+        requested_offsets: offsets,
+        busy,
+        dir,
+    });
     let serving = Arc::clone(&node);
     tokio::spawn(async move {
         while let Some(link) = serving.endpoint.accept().await {
@@ -349,7 +357,10 @@ async fn a_missing_image_reports_every_source_that_was_tried() {
     let [client, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
     let no_peers_error = client.ensure(&name).await.unwrap_err().reason();
-    assert!(no_peers_error.contains("cannot be reached") && !no_peers_error.contains("node"), "{no_peers_error}");
+    assert!(
+        no_peers_error.contains("cannot be reached") && !no_peers_error.contains("node"),
+        "{no_peers_error}"
+    );
     client.discover(&other);
     let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "{error}");
@@ -391,7 +402,7 @@ async fn requests_are_bounded_and_unknown_requests_are_rejected() {
     let digest = format!("sha256:{}", "0".repeat(64));
     assert_eq!(
         within(call(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await,
-        PeerReply::NotHeld
+        PeerReply::NotFound
     );
     let odd = PeerRequest::Blob { digest: "../../etc/shadow".into(), offset: 0 };
     assert!(matches!(within(call(odd)).await, PeerReply::Failed(_)));
@@ -406,5 +417,5 @@ async fn requests_are_bounded_and_unknown_requests_are_rejected() {
     let busy = within(call(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await;
     assert_eq!(busy, PeerReply::Busy);
     drop(permits);
-    assert_eq!(within(call(PeerRequest::Blob { digest, offset: 0 })).await, PeerReply::NotHeld);
+    assert_eq!(within(call(PeerRequest::Blob { digest, offset: 0 })).await, PeerReply::NotFound);
 }

@@ -14,7 +14,7 @@ pub(super) enum Recovery<C> {
     /// The task exited, and the exit has not been reported.
     Report(TerminalStatus),
     /// The exit was already reported; only cleanup remains.
-    Ended,
+    AlreadyReported,
     /// The task has never run: start it from the beginning.
     StartFresh,
     /// The container belongs to no assignment: stop it without a report.
@@ -36,7 +36,7 @@ pub(super) fn recovery<C>(
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
             }
-            _ => Recovery::Ended,
+            _ => Recovery::AlreadyReported,
         };
     }
     let Some(assignment) = assignment else {
@@ -104,7 +104,7 @@ mod tests {
             size: None,
             ran: false,
             restarts: 0,
-            last_end: String::new(),
+            last_exit: String::new(),
         }
     }
 
@@ -186,12 +186,12 @@ mod tests {
             ("rebooted, run dir on disk", before(), Some(RecoveredTask::Dead), {
                 killed(ExitReason::NodeRebooted, "the node rebooted")
             }),
-            ("told already", Some(facts(Finished, "now", None)), None, Recovery::Ended),
+            ("told already", Some(facts(Finished, "now", None)), None, Recovery::AlreadyReported),
             (
                 "told already, traces left",
                 Some(facts(Finished, "now", None)),
                 { Some(exit(0, false)) },
-                Recovery::Ended,
+                Recovery::AlreadyReported,
             ),
         ];
         let task = assignment("a", true);

@@ -27,9 +27,9 @@ pub(super) struct ConcurrencyLimits {
 /// A permit to create and start one container. It must be released after the start, or other
 /// containers could never start.
 pub(super) struct StartPermit<'a> {
-    _among_runs: Option<SemaphorePermit<'a>>,
+    _run_permit: Option<SemaphorePermit<'a>>,
     /// `None` only if the semaphore is closed, which never happens.
-    _place: Option<SemaphorePermit<'a>>,
+    _permit: Option<SemaphorePermit<'a>>,
     _app: Option<AppStart<'a>>,
 }
 
@@ -66,13 +66,13 @@ impl ConcurrencyLimits {
         if !task.as_str().starts_with(InstanceId::JOB_PREFIX) {
             let app = AppStart::begin(&self.apps);
             let permit = self.starts.acquire().await.ok();
-            return StartPermit { _among_runs: None, _place: permit, _app: Some(app) };
+            return StartPermit { _run_permit: None, _permit: permit, _app: Some(app) };
         }
         let among_runs = self.runs.acquire().await.ok();
         let _fails_only_without_a_sender =
             self.apps.subscribe().wait_for(|apps| *apps == 0).await.is_ok();
         let permit = self.starts.acquire().await.ok();
-        StartPermit { _among_runs: among_runs, _place: permit, _app: None }
+        StartPermit { _run_permit: among_runs, _permit: permit, _app: None }
     }
 }
 

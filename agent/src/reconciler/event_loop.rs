@@ -50,7 +50,7 @@ pub struct Reconciler<P: Driver> {
     sender: mpsc::Sender<Event>,
     /// Set by `bramble down`, after which no task is started.
     shutting_down: bool,
-    all_ended: Vec<oneshot::Sender<()>>,
+    shutdown_waiters: Vec<oneshot::Sender<()>>,
     /// Tasks whose terminal status is not yet persisted, or whose files are not yet removed.
     terminating: BTreeSet<TaskId>,
     /// Containers without an assignment that are being stopped.
@@ -72,21 +72,21 @@ impl<P: Driver> Reconciler<P> {
         let (allocated, held_watch) = watch::channel(task_table.allocated());
         let (released_volumes, removed) = ReleasedVolumes::new();
         let mut reconciler = Self {
-            driver: driver,
+            driver,
             ledger,
-            task_table: task_table,
+            task_table,
             task_states: Arc::default(),
             outbox: Arc::new(Outbox::new(contents.statuses)),
-            allocated: allocated,
+            allocated,
             limits: Arc::new(ConcurrencyLimits::new()),
             controls: BTreeMap::new(),
             runners: JoinSet::new(),
             sweeping: None,
-            released_volumes: released_volumes,
+            released_volumes,
             events,
             sender: sender.clone(),
             shutting_down: false,
-            all_ended: Vec::new(),
+            shutdown_waiters: Vec::new(),
             terminating: BTreeSet::new(),
             discarding: BTreeSet::new(),
             connectivity: Connectivity::new(),
@@ -95,8 +95,8 @@ impl<P: Driver> Reconciler<P> {
         let handle = ReconcilerHandle {
             events: sender,
             outbox: Arc::clone(&reconciler.outbox),
-            held: held_watch,
-            roster: Arc::clone(&reconciler.task_states),
+            allocated: held_watch,
+            task_states: Arc::clone(&reconciler.task_states),
             removed,
         };
         (reconciler, handle)
@@ -153,7 +153,7 @@ impl<P: Driver> Reconciler<P> {
             Event::Devices(present) => self.stop_tasks_with_missing_devices(&present),
             Event::StopAll { done } => {
                 self.shutting_down = true;
-                self.all_ended.push(done);
+                self.shutdown_waiters.push(done);
                 self.stop_everything();
             }
         }
@@ -231,9 +231,11 @@ impl<P: Driver> Reconciler<P> {
             }
             TaskEvent::Containers { containers, healthy, probes } => {
                 let exited = containers.iter().filter(|c| c.state.is_terminal());
-                self.task_states.end_containers(id, exited.map(|container| container.name.as_str()));
+                self.task_states
+                    .end_containers(id, exited.map(|container| container.name.as_str()));
                 if self.task_table.pod_status_changed(id, &containers, healthy) {
-                    let event = StatusUpdate { containers, healthy, probes: Some(probes), ..defaults };
+                    let event =
+                        StatusUpdate { containers, healthy, probes: Some(probes), ..defaults };
                     self.report(id, TaskState::Running, event, || {});
                 }
             }
@@ -381,13 +383,14 @@ impl<P: Driver> Reconciler<P> {
         let runner = TaskRunner {
             driver: Arc::clone(&self.driver),
             assignment,
-            orders: stop_receiver,
+            stop_requests: stop_receiver,
             assigned,
             events: self.sender.clone(),
-            gates: Arc::clone(&self.limits),
+            limits: Arc::clone(&self.limits),
             lease: self.connectivity.lease.subscribe(),
         };
-        self.controls.insert(id.clone(), TaskControls { orders: stop_sender, assigned: assign });
+        self.controls
+            .insert(id.clone(), TaskControls { stop_requests: stop_sender, assigned: assign });
         self.task_states.set(&id, observed);
         self.task_states.set_containers(&runner.assignment);
         self.runners.spawn(runner.run_to_completion(origin));
@@ -407,7 +410,7 @@ impl<P: Driver> Reconciler<P> {
 
     fn stop(&mut self, id: &TaskId, request: StopRequest) {
         let Some(controls) = self.controls.get(id) else { return };
-        controls.orders.send_replace(Some(request.clone()));
+        controls.stop_requests.send_replace(Some(request.clone()));
         self.task_states.set(id, ObservedState::Stopping);
         if let Some(reason) = request.reason {
             let changes = self.task_table.record_stop_reason(id, &reason);
@@ -427,9 +430,10 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn notify_if_all_stopped(&mut self) {
-        let over = self.task_states.snapshot().values().all(|observed| *observed == ObservedState::Exited);
+        let over =
+            self.task_states.snapshot().values().all(|observed| *observed == ObservedState::Exited);
         if self.shutting_down && over && self.terminating.is_empty() {
-            for done in self.all_ended.drain(..) {
+            for done in self.shutdown_waiters.drain(..) {
                 // The caller may have stopped waiting.
                 let _ = done.send(());
             }

@@ -34,7 +34,7 @@ pub(crate) struct FakeHostState {
     pub(crate) containers: BTreeMap<TaskId, FakeContainerState>,
     pub(crate) log: Vec<String>,
     pub(crate) creating: usize,
-    pub(crate) creating_most: usize,
+    pub(crate) creating_max: usize,
     pub(crate) hold_fetch: bool,
     /// Like `hold_fetch`, but only for tasks with an image.
     pub(crate) hold_images: bool,
@@ -51,7 +51,7 @@ pub(crate) struct FakeHostState {
 
 #[derive(Clone, Default)]
 pub(crate) struct FakeContainerState {
-    pub(crate) ending: Option<ContainerExit>,
+    pub(crate) exit: Option<ContainerExit>,
 }
 
 impl FakeHost {
@@ -81,20 +81,20 @@ impl FakeHost {
 
     pub(crate) fn exit(&self, id: &str, exit: ContainerExit) {
         self.with(|state| {
-            state.containers.entry(TaskId::new(id)).or_default().ending = Some(exit);
+            state.containers.entry(TaskId::new(id)).or_default().exit = Some(exit);
         });
     }
 }
 
 pub(crate) struct FakeContainer {
-    machine: Arc<FakeHost>,
+    host: Arc<FakeHost>,
     id: TaskId,
 }
 
 impl Container for FakeContainer {
     async fn start(&self) -> Result<(), TerminalStatus> {
-        self.machine.note("start", &self.id);
-        match self.machine.with(|state| state.refuse_start.as_ref() == Some(&self.id)) {
+        self.host.note("start", &self.id);
+        match self.host.with(|state| state.refuse_start.as_ref() == Some(&self.id)) {
             true => Err(TerminalStatus::failed("no such program")),
             false => Ok(()),
         }
@@ -102,25 +102,25 @@ impl Container for FakeContainer {
 
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         let bytes = spec.mem_limit_bytes.unwrap_or_default();
-        self.machine.note(&format!("resize({bytes})"), &self.id);
-        match self.machine.with(|state| state.refuse_resize.clone()) {
+        self.host.note(&format!("resize({bytes})"), &self.id);
+        match self.host.with(|state| state.refuse_resize.clone()) {
             Some(failure) => Err(failure),
             None => Ok(()),
         }
     }
 
     async fn renew(&self, until_ms: u64) {
-        self.machine.with(|state| state.leases.insert(self.id.clone(), until_ms));
+        self.host.with(|state| state.leases.insert(self.id.clone(), until_ms));
     }
 
     async fn stop(&self, grace_ms: u64) {
-        self.machine.note(&format!("stop({grace_ms})"), &self.id);
-        self.machine.exit(self.id.as_str(), ContainerExit::Exited(exited(143, true)));
+        self.host.note(&format!("stop({grace_ms})"), &self.id);
+        self.host.exit(self.id.as_str(), ContainerExit::Exited(exited(143, true)));
     }
 
     async fn wait(&self) -> ContainerExit {
-        self.machine.until(|state| state.containers[&self.id].ending.is_some()).await;
-        self.machine.with(|state| state.containers[&self.id].ending.clone()).unwrap()
+        self.host.until(|state| state.containers[&self.id].exit.is_some()).await;
+        self.host.with(|state| state.containers[&self.id].exit.clone()).unwrap()
     }
 
     fn ip(&self) -> Option<String> {
@@ -135,7 +135,7 @@ impl FakeDriver {
         let id = id.clone();
         self.0.with(|state| {
             state.creating += 1;
-            state.creating_most = state.creating_most.max(state.creating);
+            state.creating_max = state.creating_max.max(state.creating);
         });
         self.0.until(|state| !state.hold_create).await;
         self.0.note("create", &id);
@@ -145,7 +145,7 @@ impl FakeDriver {
         });
         match self.0.with(|state| state.refuse.clone()) {
             Some(failure) => Err(failure),
-            None => Ok(FakeContainer { machine: Arc::clone(&self.0), id }),
+            None => Ok(FakeContainer { host: Arc::clone(&self.0), id }),
         }
     }
 }
@@ -209,7 +209,7 @@ impl Driver for FakeDriver {
         let found = self.0.with(|state| std::mem::take(&mut state.found));
         let found = found.into_iter().map(|(id, kind)| {
             self.0.with(|state| state.containers.insert(id.clone(), FakeContainerState::default()));
-            let container = FakeContainer { machine: Arc::clone(&self.0), id: id.clone() };
+            let container = FakeContainer { host: Arc::clone(&self.0), id: id.clone() };
             let found = match kind {
                 "created" => RecoveredTask::Created(container),
                 "running" => RecoveredTask::Running(container),
@@ -241,8 +241,8 @@ pub(crate) fn exited(code: i32, stopped: bool) -> ExitRecord {
 /// An agent running on a fake host, with a real ledger.
 pub(crate) struct Agent {
     pub(crate) handle: ReconcilerHandle,
-    pub(crate) machine: Arc<FakeHost>,
-    leave: CancellationToken,
+    pub(crate) host: Arc<FakeHost>,
+    shutdown: CancellationToken,
     running: tokio::task::JoinHandle<()>,
     pub(crate) generation: u64,
 }
@@ -268,12 +268,12 @@ impl Agent {
             Reconciler::recover(fake, ledger, contents, boot_id.into()).await;
         let shutdown = CancellationToken::new();
         let running = tokio::spawn(reconciler.run(shutdown.clone()));
-        Agent { handle, machine: Arc::clone(host), leave: shutdown, running, generation }
+        Agent { handle, host: Arc::clone(host), shutdown, running, generation }
     }
 
     /// Simulates the agent process exiting while its containers keep running.
     pub(crate) async fn leave(self) {
-        self.leave.cancel();
+        self.shutdown.cancel();
         self.running.await.unwrap();
     }
 
@@ -318,7 +318,7 @@ impl Agent {
     }
 
     pub(crate) async fn until_logged(&self, line: &str) {
-        within(self.machine.until(|state| state.log.iter().any(|l| l == line))).await;
+        within(self.host.until(|state| state.log.iter().any(|l| l == line))).await;
     }
 }
 

@@ -58,9 +58,11 @@ impl TaskStates {
     pub(super) fn active_ids(&self) -> Vec<TaskId> {
         let states = self.read();
         let all = states.tasks.keys().chain(states.containers.keys());
-        all.filter(|id| states.state_of(id).is_some_and(|observed| observed != ObservedState::Exited))
-            .cloned()
-            .collect()
+        all.filter(|id| {
+            states.state_of(id).is_some_and(|observed| observed != ObservedState::Exited)
+        })
+        .cloned()
+        .collect()
     }
 
     pub(crate) fn set(&self, id: &TaskId, observed: ObservedState) {
@@ -111,8 +113,8 @@ impl TaskStates {
 pub struct ReconcilerHandle {
     pub(super) events: mpsc::Sender<Event>,
     pub outbox: Arc<Outbox>,
-    pub held: watch::Receiver<Allocated>,
-    pub roster: Arc<TaskStates>,
+    pub allocated: watch::Receiver<Allocated>,
+    pub task_states: Arc<TaskStates>,
     /// Released volumes whose data has been removed.
     pub removed: watch::Receiver<BTreeSet<VolumeId>>,
 }

@@ -29,7 +29,7 @@ pub fn member(pod: &Assignment, task: &PodTask) -> Assignment {
     let spec = TaskSpec {
         network: pod.spec.network.clone(),
         host_ports: pod.spec.host_ports.clone(),
-        alone: pod.spec.alone,
+        disconnect: pod.spec.disconnect,
         ..task.spec.clone()
     };
     Assignment { task_id: task.task_id.clone(), spec, ..pod.clone() }
@@ -53,7 +53,7 @@ pub enum TaskContainers<C> {
 pub enum PodPart<C> {
     Live(C),
     /// The container had exited before the agent started.
-    Ended(ContainerExit),
+    Exited(ContainerExit),
 }
 
 /// The containers of a pod. Dropping this leaves them running.
@@ -61,7 +61,7 @@ pub enum PodPart<C> {
 pub struct Pod<C> {
     members: Vec<Member<C>>,
     ip: Option<String>,
-    ends: watch::Sender<PodExits>,
+    exits: watch::Sender<PodExits>,
     /// Whether a stop has been requested for all containers.
     stopping: AtomicBool,
 }
@@ -82,7 +82,7 @@ impl<C: Container> Pod<C> {
         for (at, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
             let container = match part {
                 PodPart::Live(container) => Some(container),
-                PodPart::Ended(exit) => {
+                PodPart::Exited(exit) => {
                     exits.record(at, exit);
                     None
                 }
@@ -91,14 +91,14 @@ impl<C: Container> Pod<C> {
             members.push(Member { name: task.name.clone(), kill_grace_ms, container });
         }
         let ip = members.iter().find_map(|member| member.container.as_ref()?.ip());
-        Self { members, ip, ends: watch::Sender::new(exits), stopping: AtomicBool::new(false) }
+        Self { members, ip, exits: watch::Sender::new(exits), stopping: AtomicBool::new(false) }
     }
 
     /// Stops all running containers, each within the shorter of `grace_ms` and its own grace
     /// period.
     async fn stop_all(&self, grace_ms: u64) {
         self.stopping.store(true, Ordering::Relaxed);
-        let exited: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
+        let exited: Vec<bool> = self.exits.borrow().exits.iter().map(Option::is_some).collect();
         let running = self.members.iter().zip(exited).filter(|(_, exited)| !exited);
         let stops = running.filter_map(|(member, _)| {
             let container = member.container.as_ref()?;
@@ -113,7 +113,7 @@ impl<C: Container> Pod<C> {
     }
 
     async fn start(&self) -> Result<(), TerminalStatus> {
-        let first_failure = self.ends.borrow().first_failure;
+        let first_failure = self.exits.borrow().first_failure;
         if let Some(at) = first_failure {
             let name = &self.members[at].name;
             return Err(TerminalStatus::failed(format!(
@@ -129,7 +129,7 @@ impl<C: Container> Pod<C> {
 
     /// Applies to each running container the limits from its own spec.
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        let exited: Vec<bool> = self.ends.borrow().exits.iter().map(Option::is_some).collect();
+        let exited: Vec<bool> = self.exits.borrow().exits.iter().map(Option::is_some).collect();
         for ((member, task), exited) in self.members.iter().zip(&spec.pod).zip(exited) {
             if let (Some(container), false) = (&member.container, exited) {
                 let resized = container.resize(&task.spec).await;
@@ -147,12 +147,12 @@ impl<C: Container> Pod<C> {
         });
         let mut waits: FuturesUnordered<_> = waits.collect();
         loop {
-            let bad = self.ends.borrow().first_failure.is_some();
+            let bad = self.exits.borrow().first_failure.is_some();
             if bad && !self.stopping.load(Ordering::Relaxed) {
                 self.stop_all(u64::MAX).await;
             }
             let Some((at, exit)) = waits.next().await else { break };
-            self.ends.send_if_modified(|exits| {
+            self.exits.send_if_modified(|exits| {
                 let new = exits.exits[at].is_none();
                 if new {
                     exits.record(at, exit);
@@ -160,7 +160,7 @@ impl<C: Container> Pod<C> {
                 new
             });
         }
-        self.ends.borrow().clone()
+        self.exits.borrow().clone()
     }
 }
 
@@ -217,7 +217,7 @@ impl<C: Container> Container for TaskContainers<C> {
     fn pod_exits(&self) -> Option<watch::Receiver<PodExits>> {
         match self {
             TaskContainers::One(_) => None,
-            TaskContainers::Pod(pod) => Some(pod.ends.subscribe()),
+            TaskContainers::Pod(pod) => Some(pod.exits.subscribe()),
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct StopRequest {
 
 /// The reconciler's channels to a runner.
 pub(super) struct TaskControls {
-    pub orders: watch::Sender<Option<StopRequest>>,
+    pub stop_requests: watch::Sender<Option<StopRequest>>,
     /// The current assignment. Only the size can change while a task is running.
     pub assigned: watch::Sender<Arc<Assignment>>,
 }
@@ -53,10 +53,10 @@ pub(super) enum Origin<C> {
 pub(super) struct TaskRunner<P: Driver> {
     pub driver: Arc<P>,
     pub assignment: Arc<Assignment>,
-    pub orders: watch::Receiver<Option<StopRequest>>,
+    pub stop_requests: watch::Receiver<Option<StopRequest>>,
     pub assigned: watch::Receiver<Arc<Assignment>>,
     pub events: mpsc::Sender<Event>,
-    pub gates: Arc<ConcurrencyLimits>,
+    pub limits: Arc<ConcurrencyLimits>,
     /// The lease deadline, for tasks that need a lease.
     pub lease: watch::Receiver<u64>,
 }
@@ -101,7 +101,7 @@ impl<P: Driver> TaskRunner<P> {
                     container.wait().await;
                     return self.never_ran();
                 }
-                let permit = self.gates.acquire_start(self.id()).await;
+                let permit = self.limits.acquire_start(self.id()).await;
                 self.start(container, permit).await
             }
             Origin::Fresh => match self.fetch().await {
@@ -127,7 +127,7 @@ impl<P: Driver> TaskRunner<P> {
             // `acquire` fails only on a closed semaphore, and this one is never closed. A command
             // task has no image, so it does not queue behind pulls from an unresponsive registry.
             let _permit = match has_image(&self.assignment.spec) {
-                true => Some(self.gates.fetches.acquire().await),
+                true => Some(self.limits.fetches.acquire().await),
                 false => None,
             };
             self.driver.fetch(&self.assignment, &progress).await
@@ -141,12 +141,12 @@ impl<P: Driver> TaskRunner<P> {
 
     /// Waits for a valid lease if the task needs one. Returns false if a stop is requested first.
     async fn may_begin(&self) -> bool {
-        if !self.assignment.spec.alone.needs_lease() {
+        if !self.assignment.spec.disconnect.needs_lease() {
             return true;
         }
         let mut lease = self.lease.clone();
         let holds = |until: &u64| {
-            may_start(self.assignment.spec.alone.deadline(*until), crate::clock::uptime_ms())
+            may_start(self.assignment.spec.disconnect.deadline(*until), crate::clock::uptime_ms())
         };
         tokio::select! {
             biased;
@@ -158,9 +158,9 @@ impl<P: Driver> TaskRunner<P> {
 
     /// Starts a container, granting it the lease first if it needs one.
     async fn start_container(&self, container: &P::Container) -> Result<(), TerminalStatus> {
-        if self.assignment.spec.alone.needs_lease() {
+        if self.assignment.spec.disconnect.needs_lease() {
             let until_ms = *self.lease.borrow();
-            container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
+            container.renew(self.assignment.spec.disconnect.deadline(until_ms)).await;
         }
         container.start().await
     }
@@ -172,7 +172,7 @@ impl<P: Driver> TaskRunner<P> {
         let permit = tokio::select! {
             biased;
             () = self.stop_requested() => return self.never_ran(),
-            permit = self.gates.acquire_start(self.id()) => permit,
+            permit = self.limits.acquire_start(self.id()) => permit,
         };
         self.send_event(TaskEvent::Starting).await;
         let container = match self.driver.create(&self.assignment, image).await {
@@ -232,9 +232,9 @@ impl<P: Driver> TaskRunner<P> {
         mut sized: Option<Time>,
         resize: bool,
     ) -> TerminalStatus {
-        let (driver, gate) = (&self.driver, &self.gates.probes);
+        let (driver, gate) = (&self.driver, &self.limits.probes);
         let mut watch = TaskMonitor::begin(driver, &self.assignment, &container, resumed, gate);
-        let mut stop_requests = self.orders.clone();
+        let mut stop_requests = self.stop_requests.clone();
         stop_requests.mark_changed();
         let mut assigned = self.assigned.clone();
         if resize {
@@ -242,7 +242,7 @@ impl<P: Driver> TaskRunner<P> {
         }
         let mut lease = self.lease.clone();
         lease.mark_changed();
-        let leased = self.assignment.spec.alone.needs_lease();
+        let leased = self.assignment.spec.disconnect.needs_lease();
         let mut in_force = Arc::clone(&self.assignment);
         let mut exit = pin!(container.wait());
         let exit = loop {
@@ -258,7 +258,7 @@ impl<P: Driver> TaskRunner<P> {
                 event = watch.next() => self.send_event(event).await,
                 Ok(()) = lease.changed(), if leased => {
                     let until_ms = *lease.borrow_and_update();
-                    container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
+                    container.renew(self.assignment.spec.disconnect.deadline(until_ms)).await;
                 }
                 Ok(()) = assigned.changed() => {
                     let desired = assigned.borrow_and_update().clone();
@@ -304,12 +304,12 @@ impl<P: Driver> TaskRunner<P> {
     }
 
     fn stop_request(&self) -> Option<StopRequest> {
-        self.orders.borrow().clone()
+        self.stop_requests.borrow().clone()
     }
 
     /// Resolves when the task has to stop.
     async fn stop_requested(&self) {
-        let mut stop_requests = self.orders.clone();
+        let mut stop_requests = self.stop_requests.clone();
         if stop_requests.wait_for(Option::is_some).await.is_err() {
             // The reconciler is gone, so no stop request will arrive. This future is about to be
             // dropped.

@@ -42,7 +42,7 @@ pub(super) struct Report {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allocated {
     pub generation: u64,
-    pub taken: Resources,
+    pub used: Resources,
     /// Host ports, in no particular order.
     pub ports: Vec<u16>,
     /// Whether one of the tasks needs a lease.
@@ -88,10 +88,10 @@ impl TaskTable {
             .values()
             .fold(Resources::default(), |sum, a| sum.plus(&a.spec.resources));
         let ports = self.assignments.values().flat_map(|a| a.spec.host_ports.clone()).collect();
-        let leased = self.assignments.values().any(|a| a.spec.alone.needs_lease());
+        let leased = self.assignments.values().any(|a| a.spec.disconnect.needs_lease());
         let devices = self.assignments.values().flat_map(|a| &a.spec.devices);
         let devices = devices.map(|device| device.held.clone()).collect();
-        Allocated { generation: self.generation, taken: used, ports, leased, devices }
+        Allocated { generation: self.generation, used, ports, leased, devices }
     }
 
     /// Returns the ledger changes for a new assignment set. They must be written before `apply`.
@@ -145,7 +145,7 @@ impl TaskTable {
             size: None,
             ran: false,
             restarts: 0,
-            last_end: String::new(),
+            last_exit: String::new(),
         }
     }
 
@@ -177,7 +177,7 @@ impl TaskTable {
             false => truncate_message(update.message),
         };
         if state.is_terminal() {
-            record.last_end.clone_from(&message);
+            record.last_exit.clone_from(&message);
         }
         record.containers =
             merge_container_statuses(&record.containers, pod, &update.containers, state, &message);
@@ -196,7 +196,7 @@ impl TaskTable {
             containers: record.containers.clone(),
             size: record.size.clone(),
             restarts: record.restarts,
-            last_words: update.last_output,
+            last_output: update.last_output,
             reason: update.reason,
         };
         let mut changes = vec![Change::PutRecord(id.clone(), record.clone())];
@@ -320,7 +320,7 @@ fn restart_message(record: &TaskRecord) -> String {
         0 => String::new(),
         times => truncate_message(format!(
             "restarted locally {times}x while no master was reachable; last exit: {}",
-            record.last_end
+            record.last_exit
         )),
     }
 }
@@ -403,9 +403,12 @@ mod tests {
         second.spec.host_ports = vec![31_000];
         book.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
         let allocated = book.allocated();
-        assert_eq!((allocated.generation, allocated.taken.cpus_milli, allocated.ports), (3, 200, vec![31_000]));
+        assert_eq!(
+            (allocated.generation, allocated.used.cpus_milli, allocated.ports),
+            (3, 200, vec![31_000])
+        );
         book.apply(4, vec![], &[TaskId::new("b")]);
-        assert_eq!(book.allocated().taken.cpus_milli, 100);
+        assert_eq!(book.allocated().used.cpus_milli, 100);
     }
 
     #[test]

@@ -24,13 +24,13 @@ async fn a_task_is_cleaned_up_after_its_exit_is_persisted() {
     assert!(failed.sequence > running.sequence);
     agent.until_logged("clean a").await;
     assert_eq!(host.log(), ["create a", "start a", "release a", "clean a"]);
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
+    assert_eq!(agent.handle.task_states.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
 
     // The same set again changes nothing; when the cluster removes the task, the agent forgets it.
     agent.assign(vec![assignment("a", true)]).await;
     agent.assign(vec![]).await;
     assert_eq!(host.log().len(), 4);
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), None);
+    assert_eq!(agent.handle.task_states.state_of(&TaskId::new("a")), None);
     agent.leave().await;
     let (_ledger, contents) =
         Ledger::open(directory.path(), &directory.path().join("run")).unwrap();
@@ -94,8 +94,7 @@ async fn slow_pulls_do_not_block_command_tasks() {
 async fn a_rejected_task_reports_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();
-    host
-        .with(|state| state.refuse = Some(TerminalStatus::error("privileged is not allowed here")));
+    host.with(|state| state.refuse = Some(TerminalStatus::error("privileged is not allowed here")));
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let status = agent.until_state("a", TaskState::Error).await;
@@ -117,7 +116,7 @@ async fn starts_are_bounded_and_all_happen() {
         waiting.iter().filter(|s| s.state == TaskState::Running).count() == ids.len()
     };
     agent.until(all).await;
-    assert_eq!(host.with(|state| state.creating_most), 8);
+    assert_eq!(host.with(|state| state.creating_max), 8);
     agent.leave().await;
 }
 
@@ -175,7 +174,10 @@ async fn a_restart_adopts_reports_and_discards() {
     assert_eq!(status.message, "Command exited with status 1");
     assert_eq!(agent.until_state("died", TaskState::Failed).await.message, "executor died");
     assert_eq!(agent.until_state("vanished", TaskState::Killed).await.message, "the node rebooted");
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("lives")), Some(ObservedState::Running));
+    assert_eq!(
+        agent.handle.task_states.state_of(&TaskId::new("lives")),
+        Some(ObservedState::Running)
+    );
     agent.until_logged("clean stranger").await;
     let log = host.log();
     assert!(!log.iter().any(|line| line.starts_with("create")), "{log:?}");
@@ -254,7 +256,7 @@ async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
     let more = vec![assignment("a", true), assignment("b", true), assignment("c", true)];
     agent.assign(more).await;
     assert_eq!(
-        agent.handle.roster.state_of(&TaskId::new("c")),
+        agent.handle.task_states.state_of(&TaskId::new("c")),
         None,
         "nothing starts during shutdown"
     );
@@ -262,7 +264,7 @@ async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
 
     let agent = Agent::start(directory.path(), &host, "boot").await;
     agent.until_state("c", TaskState::Running).await;
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
+    assert_eq!(agent.handle.task_states.state_of(&TaskId::new("a")), Some(ObservedState::Exited));
     agent.leave().await;
 }
 
@@ -315,7 +317,7 @@ async fn a_generation_gap_requires_a_resync() {
         ..AssignmentSet::default()
     };
     assert_eq!(agent.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Gap);
-    assert_eq!(agent.handle.held.borrow().generation, 0);
+    assert_eq!(agent.handle.allocated.borrow().generation, 0);
     agent.leave().await;
 }
 

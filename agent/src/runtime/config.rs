@@ -163,7 +163,8 @@ fn environment(
     if launch.image.is_none() {
         env.push(format!("HOME={SANDBOX}"));
     }
-    let entries = image.iter().cloned().chain(task_env.map(|(name, value)| format!("{name}={value}")));
+    let entries =
+        image.iter().cloned().chain(task_env.map(|(name, value)| format!("{name}={value}")));
     let firsts = launch.devices.iter().filter_map(|device| device.container_paths().next());
     let devices = firsts.enumerate().map(|(at, (path, _))| format!("{DEVICE_VARIABLE}{at}={path}"));
     for entry in entries.chain([format!("MESOS_SANDBOX={SANDBOX}")]).chain(devices) {

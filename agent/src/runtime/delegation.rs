@@ -94,7 +94,8 @@ mod tests {
         assert!(dir.path().join("outer/inner").is_dir());
         assert!(!hierarchies.has("cpu") && !hierarchies.has("memory"));
         hierarchies.delegate("/outer/inner").expect("directories may be there");
-        let subtree_control = fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
+        let subtree_control =
+            fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
         assert_eq!(subtree_control, "+memory");
         assert!(!dir.path().join("outer/cgroup.subtree_control").exists(), "nothing to hand on");
         fs::write(dir.path().join("file"), "").expect("file");

@@ -42,7 +42,8 @@ pub fn write_name_resolution_files(
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     // Files that the container can write go on disk next to its upper layer, because the run
     // directory is in memory.
-    let target_dir = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
+    let target_dir =
+        if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAME_RESOLUTION_FILES.iter().zip(texts) {
         write_readable(&target_dir.join(name), &text)?;
@@ -62,7 +63,8 @@ fn write_readable(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
-    let default_hosts = || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
+    let default_hosts =
+        || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
     let mut text = match mounts::own_network(launch) {
         true => default_hosts(),
         // With host networking, the container uses the host's `/etc/hosts`.

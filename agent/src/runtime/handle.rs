@@ -42,7 +42,7 @@ pub enum Phase {
 enum ExecutorState {
     Alive(Phase),
     /// `None` if the executor died.
-    Ended(Option<ExitRecord>),
+    Exited(Option<ExitRecord>),
 }
 
 /// A task with a running executor. Dropping the handle does not affect the task.
@@ -67,7 +67,7 @@ impl TaskHandle {
     pub fn phase(&self) -> Option<Phase> {
         match &*self.state.borrow() {
             ExecutorState::Alive(phase) => Some(*phase),
-            ExecutorState::Ended(_) => None,
+            ExecutorState::Exited(_) => None,
         }
     }
 
@@ -81,7 +81,7 @@ impl TaskHandle {
         let settled = state.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
         match settled.as_deref() {
             Ok(ExecutorState::Alive(_)) => Ok(()),
-            Ok(ExecutorState::Ended(Some(record))) => match &record.failure {
+            Ok(ExecutorState::Exited(Some(record))) => match &record.failure {
                 // The command did start, but has already exited.
                 None => Ok(()),
                 Some(reason) => Err(RuntimeError::NotStarted(reason.clone())),
@@ -139,8 +139,8 @@ impl TaskHandle {
     /// it; the caller must then clean up the task.
     pub async fn wait(&self) -> Option<ExitRecord> {
         let mut state = self.state.clone();
-        match state.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
-            Ok(ExecutorState::Ended(exit)) => exit.clone(),
+        match state.wait_for(|s| matches!(s, ExecutorState::Exited(_))).await.as_deref() {
+            Ok(ExecutorState::Exited(exit)) => exit.clone(),
             // The connection's reader task was dropped with its runtime, so no more updates can
             // arrive.
             _ => None,
@@ -156,7 +156,7 @@ impl TaskHandle {
 /// The first message from an executor.
 pub(super) enum InitialState {
     Alive(TaskHandle),
-    Ended(ExitRecord),
+    Exited(ExitRecord),
     Failed(String),
 }
 
@@ -179,14 +179,21 @@ pub(super) async fn connect(dir: &Path) -> Result<InitialState, RuntimeError> {
         FromExecutor::Created { init } => (init, Phase::Created),
         FromExecutor::Running { init } => (init, Phase::Running),
         FromExecutor::Stopping { init } => (init, Phase::Stopping),
-        FromExecutor::Exited(record) => return Ok(InitialState::Ended(record)),
+        FromExecutor::Exited(record) => return Ok(InitialState::Exited(record)),
         FromExecutor::Failed { message } => return Ok(InitialState::Failed(message)),
     };
     let writer = Arc::new(Mutex::new(writer));
     let (sender, receiver) = watch::channel(ExecutorState::Alive(phase));
     tokio::spawn(follow(dir.to_path_buf(), reader, writer.clone(), sender));
     let (dir, leased) = (dir.to_path_buf(), OnceLock::new());
-    Ok(InitialState::Alive(TaskHandle { init, executor: key, writer, state: receiver, dir, leased }))
+    Ok(InitialState::Alive(TaskHandle {
+        init,
+        executor: key,
+        writer,
+        state: receiver,
+        dir,
+        leased,
+    }))
 }
 
 /// Resolves when the process has exited. Never resolves if `key` is `None`.
@@ -235,7 +242,7 @@ async fn follow(
             Ok(FromExecutor::Exited(record)) => break Some(record),
             Ok(FromExecutor::Failed { message }) => break Some(failed(message)),
             Err(_closed) => match after_close(&dir).await {
-                Closed::Ended(exit) => break exit,
+                Closed::Exited(exit) => break exit,
                 Closed::Reconnected(new_reader, new_writer) => {
                     reader = new_reader;
                     *writer.lock().await = new_writer;
@@ -244,7 +251,7 @@ async fn follow(
             },
         };
     };
-    sender.send_replace(ExecutorState::Ended(exit));
+    sender.send_replace(ExecutorState::Exited(exit));
 }
 
 fn failed(message: String) -> ExitRecord {
@@ -253,7 +260,7 @@ fn failed(message: String) -> ExitRecord {
 
 enum Closed {
     /// `None` if the executor died.
-    Ended(Option<ExitRecord>),
+    Exited(Option<ExitRecord>),
     Reconnected(OwnedReadHalf, OwnedWriteHalf),
 }
 
@@ -269,7 +276,7 @@ async fn after_close(dir: &Path) -> Closed {
         None => true,
     };
     if let Some(record) = read_file::<ExitRecord>(&dir.join(EXIT_FILE)) {
-        return Closed::Ended(Some(record));
+        return Closed::Exited(Some(record));
     }
     if !exited {
         if let Ok((reader, writer)) = open(dir).await {
@@ -280,7 +287,7 @@ async fn after_close(dir: &Path) -> Closed {
             let _refused = process::kill(key);
         }
     }
-    Closed::Ended(None)
+    Closed::Exited(None)
 }
 
 /// Reads a CBOR file; `None` if it is missing or incomplete.

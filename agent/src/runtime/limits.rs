@@ -149,7 +149,9 @@ fn put(path: PathBuf, value: String) -> Result<(), CgroupError> {
 /// The error names the limit and the sysctl that raises the maximum.
 pub fn check_files(limits: &[Ulimit]) -> Result<(), ConfigError> {
     let nr_open = fs::read_to_string(OPEN_FILES_MAX).ok();
-    let Some(nr_open) = nr_open.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };
+    let Some(nr_open) = nr_open.and_then(|text| text.trim().parse::<u64>().ok()) else {
+        return Ok(());
+    };
     match limits.iter().find(|limit| limit.kind == "RLIMIT_NOFILE" && limit.hard > nr_open) {
         Some(limit) => Err(ConfigError::OpenFiles { asked: limit.hard, most: nr_open }),
         None => Ok(()),

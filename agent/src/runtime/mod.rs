@@ -78,7 +78,7 @@ pub struct RuntimeConfig {
 pub enum Adopted {
     /// The container exists. [`TaskHandle::phase`] says whether it has started.
     Live(TaskHandle),
-    Ended(ExitRecord),
+    Exited(ExitRecord),
     /// There is no executor and no exit record: the executor was killed or never started.
     Dead,
 }
@@ -197,11 +197,11 @@ impl Runtime {
                 key.inspect(|executor| self.detach_from_service(executor.pid));
                 return Ok(Adopted::Live(handle));
             }
-            Ok(Some(InitialState::Ended(record))) => return Ok(Adopted::Ended(record)),
+            Ok(Some(InitialState::Exited(record))) => return Ok(Adopted::Exited(record)),
             Ok(Some(InitialState::Failed(_)) | None) | Err(_) => {}
         }
         match read_file(&dir.join(EXIT_FILE)) {
-            Some(record) => Ok(Adopted::Ended(record)),
+            Some(record) => Ok(Adopted::Exited(record)),
             // An unresponsive executor counts as dead; `clean` kills it.
             None => Ok(Adopted::Dead),
         }
@@ -412,7 +412,7 @@ impl Shared {
             init: configured.parameters.init,
             swaps: configured.parameters.memory_swap.is_some(),
             volumes: launch.volumes.values().map(|directory| text(directory)).collect(),
-            leased: task.alone.needs_lease(),
+            leased: task.disconnect.needs_lease(),
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
         let path = dir.join(SPEC_FILE);

@@ -57,7 +57,7 @@ pub async fn executor(
     match greeting.await {
         Ok(Ok(InitialState::Alive(handle))) => Ok(handle),
         Ok(Ok(InitialState::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
-        Ok(Ok(InitialState::Ended(record))) => {
+        Ok(Ok(InitialState::Exited(record))) => {
             let reason =
                 record.failure.unwrap_or_else(|| "the container exited immediately".to_string());
             Err(RuntimeError::NotCreated(reason))

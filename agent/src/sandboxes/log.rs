@@ -190,7 +190,7 @@ struct LineState {
 pub struct LogReader {
     current: PathBuf,
     rotated: Option<LogSegment>,
-    part: Option<LogSegment>,
+    active: Option<LogSegment>,
     /// Set if lines are prefixed with their time.
     stamps: Option<LineState>,
 }
@@ -223,7 +223,7 @@ impl LogReader {
                 remaining -= found;
             }
         }
-        Ok(Self { current, rotated, part, stamps: None })
+        Ok(Self { current, rotated, active: part, stamps: None })
     }
 
     /// Skips the lines that were written before `time`.
@@ -231,7 +231,7 @@ impl LogReader {
     /// # Errors
     /// A file cannot be read.
     pub fn skip_before(&mut self, time: Time) -> Result<(), LogError> {
-        for segment in [&mut self.rotated, &mut self.part].into_iter().flatten() {
+        for segment in [&mut self.rotated, &mut self.active].into_iter().flatten() {
             if segment.skip_before(time)? {
                 break;
             }
@@ -259,11 +259,11 @@ impl LogReader {
         }
         // The rotation is detected before the old file is read for the last time, so no line
         // written to it is lost.
-        let new_segment = match (LogSegment::open(&self.current)?, &self.part) {
+        let new_segment = match (LogSegment::open(&self.current)?, &self.active) {
             (Some(new), Some(old)) if new.inode == old.inode => None,
             (new, _) => new,
         };
-        if let Some(part) = &mut self.part {
+        if let Some(part) = &mut self.active {
             let bytes = part.read_stamped(&mut self.stamps)?;
             if !bytes.is_empty() || new_segment.is_none() {
                 return Ok(bytes);
@@ -272,7 +272,7 @@ impl LogReader {
         match new_segment {
             Some(mut part) => {
                 let bytes = part.read_stamped(&mut self.stamps)?;
-                self.part = Some(part);
+                self.active = Some(part);
                 Ok(bytes)
             }
             None => Ok(Vec::new()),

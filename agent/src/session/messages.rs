@@ -34,7 +34,7 @@ pub(super) async fn handshake(
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
-    let hello = ToMaster::Hello { agent: agent.clone(), life: incarnation, services: true, serves };
+    let hello = ToMaster::Hello { agent: agent.clone(), incarnation, services: true, serves };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
     match response.await.map_err(|_| SessionError::HandshakeTimeout)?? {
@@ -131,7 +131,7 @@ async fn receive_loop(
                 }
             }
             ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
-            ToAgent::Lease { asked_ms, ttl_ms } => {
+            ToAgent::Lease { requested_ms: asked_ms, ttl_ms } => {
                 // A lease cannot start in the future or last longer than one full lease period.
                 let until_ms = asked_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
                 reconciling.renew(until_ms).await;
@@ -139,14 +139,14 @@ async fn receive_loop(
             ToAgent::RemoveVolumes(ids) => {
                 reconciling.release_volumes(ids.into_iter().collect()).await
             }
-            ToAgent::Holders { inquiry, holders } => images.respond(inquiry, holders),
+            ToAgent::Holders { request_id: inquiry, holders } => images.respond(inquiry, holders),
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
                 match reconciling.apply_assignments(set).await? {
                     ApplyOutcome::Applied => tracing::debug!(generation, "assignments applied"),
                     ApplyOutcome::Stale => tracing::warn!(
                         generation,
-                        held = reconciling.held.borrow().generation,
+                        held = reconciling.allocated.borrow().generation,
                         "rejected a stale assignment set: the leader is behind"
                     ),
                     ApplyOutcome::Gap => {
@@ -171,7 +171,7 @@ async fn send_loop(
     let MessageContext { reconciling, images, .. } = context;
     let mut hardware = context.hardware.clone();
     let mut statuses = reconciling.outbox.watch();
-    let mut allocated = reconciling.held.clone();
+    let mut allocated = reconciling.allocated.clone();
     // Without a gateway, these never change.
     let (mut occupied, (mut serves, mut numbered)) = match context.gateway {
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
@@ -219,7 +219,7 @@ async fn send_loop(
         offers.set_hardware(reading);
         let now_serves = *serves.borrow_and_update();
         if *numbered.borrow_and_update() && now_serves != told_serves {
-            write_frame(&mut send, &ToMaster::Serves(now_serves)).await?;
+            write_frame(&mut send, &ToMaster::TableApplied(now_serves)).await?;
             told_serves = now_serves;
         }
         offers.set_occupied_service_ports(occupied.borrow_and_update().clone());
@@ -230,7 +230,7 @@ async fn send_loop(
         let leased = allocated.borrow().leased;
         if leased && renew <= Instant::now() {
             // Take the time before sending, so that a slow response cannot extend the lease.
-            write_frame(&mut send, &ToMaster::Renew { asked_ms: uptime_ms() }).await?;
+            write_frame(&mut send, &ToMaster::Renew { requested_ms: uptime_ms() }).await?;
             renew = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
         }
         send.flush().await.map_err(|error| SessionError::Frame(FrameError::Write(error)))?;
@@ -260,8 +260,8 @@ async fn send_loop(
 /// Tracks the image information that a session has sent.
 struct ImageReporter<'a> {
     queries: QuerySession<'a>,
-    inquiries: watch::Receiver<u64>,
-    held: watch::Receiver<Arc<Vec<HeldImage>>>,
+    requests: watch::Receiver<u64>,
+    local_images: watch::Receiver<Arc<Vec<HeldImage>>>,
     /// The images reported in this session. The leader knows of none when a session starts.
     reported: Arc<Vec<HeldImage>>,
 }
@@ -269,7 +269,12 @@ struct ImageReporter<'a> {
 impl<'a> ImageReporter<'a> {
     fn of(images: &'a Exchange) -> Self {
         let (inquiries, local_images) = (images.query_changes(), images.held());
-        Self { queries: images.register_session(), inquiries, held: local_images, reported: Arc::default() }
+        Self {
+            queries: images.register_session(),
+            requests: inquiries,
+            local_images,
+            reported: Arc::default(),
+        }
     }
 
     /// Reports the local images if they have changed, and sends new queries.
@@ -277,14 +282,14 @@ impl<'a> ImageReporter<'a> {
         &mut self,
         send: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), SessionError> {
-        let local_images = self.held.borrow_and_update().clone();
+        let local_images = self.local_images.borrow_and_update().clone();
         if local_images != self.reported {
             write_frame(send, &ToMaster::Images(local_images.to_vec())).await?;
             self.reported = local_images;
         }
-        self.inquiries.mark_unchanged();
+        self.requests.mark_unchanged();
         for HolderQuery { number, reference, digest } in self.queries.take_unsent() {
-            let query = ToMaster::WhoHolds { inquiry: number, reference, digest };
+            let query = ToMaster::FindHolders { request_id: number, reference, digest };
             write_frame(send, &query).await?;
         }
         Ok(())
@@ -293,8 +298,8 @@ impl<'a> ImageReporter<'a> {
     /// Resolves when there may be something new to send.
     async fn changed(&mut self) {
         tokio::select! {
-            Ok(()) = self.held.changed() => {}
-            Ok(()) = self.inquiries.changed() => {}
+            Ok(()) = self.local_images.changed() => {}
+            Ok(()) = self.requests.changed() => {}
             // Both senders outlive the session unless the agent is exiting.
             else => std::future::pending().await,
         }

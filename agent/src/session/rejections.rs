@@ -39,7 +39,8 @@ impl RejectingMasters {
         if self.masters.insert(master) {
             return false;
         }
-        let due = self.last_logged.is_none_or(|logged_at| now.duration_since(logged_at) >= LOG_INTERVAL);
+        let due =
+            self.last_logged.is_none_or(|logged_at| now.duration_since(logged_at) >= LOG_INTERVAL);
         if due {
             self.last_logged = Some(now);
         }

@@ -56,7 +56,8 @@ pub(super) async fn serve(
         }
         if let Some(error_output) = session.error_output() {
             // Fails only if the stream has closed.
-            let _ = outputs.send(ExecOutput::Stderr(format!("{error_output}\r\n").into_bytes())).await;
+            let _ =
+                outputs.send(ExecOutput::Stderr(format!("{error_output}\r\n").into_bytes())).await;
         }
         let last = match exit {
             Ok(code) => ExecOutput::Exited(code),

@@ -60,7 +60,7 @@ impl InitClient {
     pub(super) async fn request(&self, request: OsRequest) -> OsReply {
         let request = match request {
             OsRequest::Slots => Request::Slots,
-            OsRequest::Try { alone, drained } => Request::Try { alone, drained },
+            OsRequest::Try { self_confirm: alone, drained } => Request::Try { alone, drained },
             OsRequest::Confirm => Request::Confirm,
         };
         match self.call(&request, REQUEST_TIMEOUT).await {
@@ -123,7 +123,7 @@ fn to_os_slots(slots: Slots) -> OsSlots {
         board: slots.board,
         version: slots.version,
         slot: slots.running.to_string(),
-        lasting: slots.lasting.to_string(),
+        default: slots.default.to_string(),
         spare_version: slots.spare_version,
         trial_seconds_left: slots.trial_seconds_left,
         writing: slots.writing,
@@ -168,10 +168,10 @@ async fn handle_stream(
 ) -> Result<(), StreamError> {
     let request = read_frame_within(&mut receive, PEER_REQUEST_BYTES_MAX).await?;
     match request.ok_or(StreamError::NoRequest)? {
-        PeerRequest::Machine(StreamRequest::Os(request)) => {
+        PeerRequest::Node(StreamRequest::Os(request)) => {
             handle_request(system, request, send).await
         }
-        PeerRequest::Machine(StreamRequest::StageOs) => stage(system, receive, send).await,
+        PeerRequest::Node(StreamRequest::StageOs) => stage(system, receive, send).await,
         _ => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
     }
 }
@@ -264,7 +264,7 @@ mod tests {
         Slots {
             board: "x86".into(),
             running: Slot::B,
-            lasting: Slot::A,
+            default: Slot::A,
             version: "2".into(),
             spare_version: Some("1".into()),
             trial_seconds_left: Some(9),
@@ -303,9 +303,9 @@ mod tests {
         let mut requests = fake_init(&dir);
         let system = system(&dir);
         let OsReply::Slots(slots) = system.request(OsRequest::Slots).await else { panic!("slots") };
-        assert_eq!((&*slots.slot, &*slots.lasting, slots.trial_seconds_left), ("b", "a", Some(9)));
+        assert_eq!((&*slots.slot, &*slots.default, slots.trial_seconds_left), ("b", "a", Some(9)));
         assert_eq!(
-            system.request(OsRequest::Try { alone: true, drained: true }).await,
+            system.request(OsRequest::Try { self_confirm: true, drained: true }).await,
             OsReply::Done
         );
         assert_eq!(requests.recv().await.unwrap().0, Request::Slots);

@@ -23,7 +23,7 @@ struct TimeSeries {
     hour: VecDeque<UsageStep>,
     day: VecDeque<UsageStep>,
     /// Fine-grained steps recorded since the last step was added to `day`.
-    gathered: Vec<UsageStep>,
+    pending: Vec<UsageStep>,
 }
 
 impl History {
@@ -32,10 +32,10 @@ impl History {
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
         let busy = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
-        let host = &now.machine;
+        let host = &now.host;
         let used = host.memory_bytes.saturating_sub(host.memory_available_bytes);
         let mut total = UsageStep {
-            cpu_milli: busy(last.machine.busy_ms, host.busy_ms),
+            cpu_milli: busy(last.host.busy_ms, host.busy_ms),
             memory_kib: clamp(used >> 10),
             ..UsageStep::default()
         };
@@ -80,12 +80,12 @@ impl TimeSeries {
     fn push(&mut self, step: UsageStep) {
         self.hour.push_front(step);
         self.hour.truncate(Span::Hour.steps());
-        self.gathered.push(step);
+        self.pending.push(step);
         let steps_per_window = (Span::Day.step_s() / Span::Hour.step_s()) as usize;
-        if self.gathered.len() >= steps_per_window {
-            self.day.push_front(mean(&self.gathered));
+        if self.pending.len() >= steps_per_window {
+            self.day.push_front(mean(&self.pending));
             self.day.truncate(Span::Day.steps());
-            self.gathered.clear();
+            self.pending.clear();
         }
     }
 
@@ -154,7 +154,7 @@ mod tests {
             ..AppTraffic::default()
         };
         UsageReport {
-            machine: HostUsage { busy_ms, memory_bytes: 3 << 10, ..HostUsage::default() },
+            host: HostUsage { busy_ms, memory_bytes: 3 << 10, ..HostUsage::default() },
             tasks: vec![task("a", 2), task("b", 2)],
             traffic: [(AppId::new("/web"), traffic)].into(),
             ..UsageReport::default()

@@ -71,7 +71,7 @@ impl UsageMeter {
             tokio::task::spawn_blocking(read).await.unwrap_or_default();
         let vitals = self.hardware.borrow().vitals.clone();
         let ended_busy_ms = self.ended(&tasks);
-        UsageReport { machine: host, tasks, ended_busy_ms, vitals, traffic }
+        UsageReport { host, tasks, exited_busy_ms: ended_busy_ms, vitals, traffic }
     }
 
     fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {

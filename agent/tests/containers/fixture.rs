@@ -227,7 +227,7 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
             local_volumes: Vec::new(),
             pod: Vec::new(),
             secrets: Vec::new(),
-            alone: <_>::default(),
+            disconnect: <_>::default(),
             devices: vec![],
             check_ports: vec![],
             probe_early: false,

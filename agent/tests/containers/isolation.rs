@@ -139,10 +139,12 @@ fn devices_are_out_of_reach(fixture: Fixture) -> Outcome {
                 ls /dev | sort | tr '\\n' ' '; echo x > /dev/null && echo null works";
     let sorted =
         "core fd full kcore mqueue null ptmx pts random shm stderr stdin stdout tty urandom zero";
-    for (id, launch) in [("t", fixture.command("t", line)), ("u", fixture.image("u", shell(line))?)] {
+    for (id, launch) in [("t", fixture.command("t", line)), ("u", fixture.image("u", shell(line))?)]
+    {
         let launch_log = fixture.run(launch)?;
         let out = fixture.log(id, "stdout");
-        let is_expected = |w: &str| sorted.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
+        let is_expected =
+            |w: &str| sorted.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
         let odd: Vec<&str> = out.split_whitespace().filter(|w| !is_expected(w)).collect();
         let stranger = odd.iter().any(|w| !["sort:", "tr:"].contains(w));
         expect(!out.contains("MADE") && !stranger, format!("{id} {launch_log:?} {out}"))?;

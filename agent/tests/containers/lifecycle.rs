@@ -159,7 +159,7 @@ fn a_new_agent_adopts(fixture: Fixture) -> Outcome {
     // The exit record is on disk even if no agent was running.
     let second = fixture.restart()?;
     let adopted = fixture.block(second.adopt("t"))?.map_err(text)?;
-    let Adopted::Ended(record) = adopted else { return Err(format!("{adopted:?}")) };
+    let Adopted::Exited(record) = adopted else { return Err(format!("{adopted:?}")) };
     expect(record.code == 5 && record.stopped, format!("{record:?}"))?;
     let executor = fixture.executor_of("t")?;
     wait_dead(executor)?;

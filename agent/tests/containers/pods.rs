@@ -138,7 +138,8 @@ fn directories_are_shared(fixture: Fixture) -> Outcome {
         container_path: path.into(),
         mode,
     };
-    let mut writer = fixture.image("writer", TaskCommand::Shell("echo hello > /out/file".into()))?;
+    let mut writer =
+        fixture.image("writer", TaskCommand::Shell("echo hello > /out/file".into()))?;
     writer.assignment.spec.user = Some("web".into());
     writer.allow_host_volumes = false;
     writer.pod.shared = vec![directory("/out", VolumeMode::ReadWrite)];

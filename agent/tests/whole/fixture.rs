@@ -169,7 +169,11 @@ pub async fn get(address: &str) -> Outcome {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.map_err(text)?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await.map_err(text)?;
-    if response.ends_with("served\n") { Ok(()) } else { Err(format!("{address} served {response:?}")) }
+    if response.ends_with("served\n") {
+        Ok(())
+    } else {
+        Err(format!("{address} served {response:?}"))
+    }
 }
 
 pub fn command_task(id: &str, line: &str) -> Assignment {
@@ -199,7 +203,7 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
             local_volumes: Vec::new(),
             pod: Vec::new(),
             secrets: Vec::new(),
-            alone: <_>::default(),
+            disconnect: <_>::default(),
             devices: vec![],
             check_ports: vec![],
             probe_early: false,

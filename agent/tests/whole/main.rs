@@ -87,7 +87,7 @@ fn exit_with(code: i32) -> ! {
 /// A running agent and its shutdown token.
 struct RunningAgent {
     handle: bramble_agent::AgentHandle,
-    leave: CancellationToken,
+    shutdown: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -102,12 +102,12 @@ impl RunningAgent {
         directory.seed(at);
         let links = Arc::new(Links::new(Arc::clone(&endpoint), directory));
         let task = tokio::spawn(agent.serve(endpoint, links, shutdown.clone()));
-        Ok(RunningAgent { handle, leave: shutdown, task })
+        Ok(RunningAgent { handle, shutdown, task })
     }
 
     /// Stops the agent like Ctrl-C does: containers keep running.
     async fn leave(self) -> Outcome {
-        self.leave.cancel();
+        self.shutdown.cancel();
         self.task.await.map_err(text)
     }
 }

@@ -199,7 +199,8 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
             finder.requery().await;
         }
         let node_ids = directory.observations().into_iter().map(|observation| observation.node_id);
-        if let Some(stranger) = node_ids.into_iter().find(|id| id != local_id && !master.knows(id)) {
+        if let Some(stranger) = node_ids.into_iter().find(|id| id != local_id && !master.knows(id))
+        {
             return stranger;
         }
         // The timeout is needed because `changes` does not report that the bootstrap became final.

@@ -45,10 +45,9 @@ pub fn usage_source(
         Box::pin(async move {
             match agent {
                 Some(agent) => agent.measure().await,
-                None => UsageReport {
-                    machine: measure_machine(&data, &sysfs),
-                    ..UsageReport::default()
-                },
+                None => {
+                    UsageReport { host: measure_machine(&data, &sysfs), ..UsageReport::default() }
+                }
             }
         })
     })

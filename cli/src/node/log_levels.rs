@@ -24,7 +24,7 @@ pub struct Levels {
     filter: reload::Handle<Targets, Registry>,
     inner: Mutex<Inner>,
     /// A weak reference for the timers, which must not keep `Levels` alive.
-    own: Weak<Levels>,
+    this: Weak<Levels>,
 }
 
 struct Inner {
@@ -74,7 +74,11 @@ impl Levels {
         let root = targets.default_level().map_or(LogLevel::Off, level);
         let loggers = targets.iter().map(|(name, filter)| (name.to_string(), level(filter)));
         let inner = Inner { root, loggers: loggers.collect(), temporary: BTreeMap::new() };
-        Arc::new_cyclic(|loggers| Levels { filter, inner: Mutex::new(inner), own: loggers.clone() })
+        Arc::new_cyclic(|loggers| Levels {
+            filter,
+            inner: Mutex::new(inner),
+            this: loggers.clone(),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -100,7 +104,7 @@ impl Levels {
 
     /// Starts a timer that reverts the temporary change to `logger`.
     fn restore_after(&self, logger: String, duration: Duration) -> AbortHandle {
-        let weak = self.own.clone();
+        let weak = self.this.clone();
         let waiting = async move {
             tokio::time::sleep(duration).await;
             if let Some(levels) = weak.upgrade() {

@@ -107,7 +107,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let finder = PeerFinder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
     let admission = async {
         match bootstrapper {
-            Some(bootstrapper) => bootstrapper.keys(&config, role, &finder, quic.port(), &mut signals).await,
+            Some(bootstrapper) => {
+                bootstrapper.keys(&config, role, &finder, quic.port(), &mut signals).await
+            }
             None => Ok((joining::keys(&config, role, &finder, &mut signals).await?, None)),
         }
     };
@@ -135,7 +137,8 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
     let moves = links.clone();
     let following = tokio::spawn(async move { moves.close_stale_links().await });
-    let own_state = local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
+    let own_state =
+        local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
     directory.record(&local_id, role, reachable(quic));
     // The component that serves the API takes the listeners.
     let mut pending_api = Some((api, listeners));
@@ -151,7 +154,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 links: links.clone(),
                 keys,
                 levels: levels.clone(),
-                own: Some(own_state.clone()),
+                local_state: Some(own_state.clone()),
                 agent_timeout: config.agent_timeout,
                 rebalance: config.rebalance,
                 voter_grace: config.voter_grace,
@@ -320,7 +323,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         socket: config.run_dir.join("bramble.sock"),
         open_api: config.open_api,
         open_to_external: !config.default_http,
-        locals: LocalAccess {
+        local_access: LocalAccess {
             // Only sudo sets this variable, and a user who started the node with sudo can become
             // root anyway.
             owner: std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok()),

@@ -40,16 +40,17 @@ pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Res
         (Some(file), _) => {
             let bytes = read(file)?;
             let (header, sealed) = is_sealed(&bytes)?;
-            confirm(options.yes, &header.cluster_id, header.made_at)?;
+            confirm(options.yes, &header.cluster_id, header.created_at)?;
             let passphrase_file = options.passphrase_file.as_deref();
-            let passphrase = if sealed { passphrase::read(passphrase_file, false).await? } else { None };
+            let passphrase =
+                if sealed { passphrase::read(passphrase_file, false).await? } else { None };
             backup::open(&bytes, passphrase.as_ref())?
         }
         (None, Some(identity)) => {
             let backup = AutomaticBackups::of(data_dir, &identity.key).newest();
             let backup = backup
                 .context("this master has no intact automatic backup. Specify a backup FILE")?;
-            confirm(options.yes, &backup.cluster_id, backup.made_at)?;
+            confirm(options.yes, &backup.cluster_id, backup.created_at)?;
             backup
         }
         (None, None) => bail!("specify a FILE created by `bramble backup`"),
@@ -61,7 +62,7 @@ pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Res
         Some(identity) => claim_leaderless(&config, &identity.key.node_id()).await?,
         None => (directories::claim_data(data_dir)?, false),
     };
-    let (made_at, clock) = (timestamp::format(backup.made_at), WallClock::default().now());
+    let (made_at, clock) = (timestamp::format(backup.created_at), WallClock::default().now());
     let restored = backup::restore(data_dir, &config.name, backup, clock).await;
     let restored = restored.with_context(|| match damaged {
         Some(_) => "nothing was restored".into(),

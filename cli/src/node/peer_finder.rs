@@ -55,8 +55,11 @@ impl PeerFinder {
         quic: SocketAddr,
     ) -> Result<Self> {
         let cached = std::fs::read_to_string(seen_file).unwrap_or_default();
-        let cached: Vec<SocketAddr> =
-            cached.lines().filter_map(|line| line.trim().parse().ok()).take(ADDRESSES_MAX).collect();
+        let cached: Vec<SocketAddr> = cached
+            .lines()
+            .filter_map(|line| line.trim().parse().ok())
+            .take(ADDRESSES_MAX)
+            .collect();
         // The address added last is tried first.
         cached.into_iter().rev().for_each(|address| directory.seed(address));
         let mut tasks = Vec::new();

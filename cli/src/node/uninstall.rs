@@ -97,7 +97,9 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     let real = match directory.canonicalize() {
         Ok(real) => real,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error).with_context(|| format!("failed to resolve {display_path}")),
+        Err(error) => {
+            return Err(error).with_context(|| format!("failed to resolve {display_path}"));
+        }
     };
     let mut entries =
         std::fs::read_dir(&real).with_context(|| format!("failed to list {display_path}"))?;

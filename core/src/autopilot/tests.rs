@@ -23,12 +23,7 @@ fn parse_masters(text: &str) -> Vec<MasterStatus> {
                 Some('!') => Liveness::Gone,
                 _ => Liveness::Ready,
             };
-            MasterStatus {
-                id: NodeId::new(number.to_string()),
-                raft_role: raft_role,
-                liveness,
-                admitted,
-            }
+            MasterStatus { id: NodeId::new(number.to_string()), raft_role, liveness, admitted }
         })
         .collect()
 }
@@ -103,7 +98,7 @@ fn masters() -> impl Strategy<Value = Vec<MasterStatus>> {
         let all = [leader].into_iter().chain(others).enumerate();
         let to_status = |(number, (raft_role, liveness, admitted)): (usize, _)| MasterStatus {
             id: NodeId::new(number.to_string()),
-            raft_role: raft_role,
+            raft_role,
             liveness,
             admitted,
         };

@@ -98,7 +98,7 @@ fn simulate_migrations(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
         }
         let Some(app) = sets.app else { continue };
         let Some(movers) = plan_migration(state, app, &sets, &mut plan) else { continue };
-        for instance in movers.staying {
+        for instance in movers.unmovable {
             verdicts.insert(instance.id.clone(), DrainStatus::NoCapacity(movers.blockers.clone()));
         }
     }

@@ -6,12 +6,12 @@ use crate::model::{InstanceId, State, Time};
 
 /// Returns the commands that delete expired data.
 pub fn expired(state: &State, now: Time) -> Vec<Command> {
-    let over = state.kept.iter().filter(|(_, data)| data.expires_at() <= now);
+    let over = state.retained_data.iter().filter(|(_, data)| data.expires_at() <= now);
     let ids: Vec<InstanceId> = over.map(|(id, _)| id.clone()).collect();
     ids.chunks(INSTANCES_PER_COMMAND_MAX).map(|ids| Command::Wipe { ids: ids.to_vec() }).collect()
 }
 
 /// Returns the next time at which retained data expires.
 pub fn next_expiry(state: &State) -> Option<Time> {
-    state.kept.values().map(|data| data.expires_at()).min()
+    state.retained_data.values().map(|data| data.expires_at()).min()
 }

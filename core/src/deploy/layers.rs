@@ -63,8 +63,11 @@ impl<'a> Graph<'a> {
     fn needs(&mut self, group: &'a Group, node: Node<'a>, dependencies: &'a [AppId]) {
         for dependency in dependencies {
             let is_app = group.apps.contains_key(dependency);
-            let needed =
-                if is_app { Node::App(dependency.as_str()) } else { Node::Whole(dependency.as_str()) };
+            let needed = if is_app {
+                Node::App(dependency.as_str())
+            } else {
+                Node::Whole(dependency.as_str())
+            };
             self.edge(node, needed);
         }
     }

@@ -27,7 +27,7 @@ enum Cause {
 pub(super) struct Migration<'a> {
     pub migrating: Vec<&'a Instance>,
     /// Tasks that should move but fit nowhere else.
-    pub staying: Vec<&'a Instance>,
+    pub unmovable: Vec<&'a Instance>,
     /// For each agent, the reasons why those tasks do not fit there.
     pub blockers: Vec<(AgentId, Vec<Reason>)>,
     /// All active instances of the app.
@@ -66,7 +66,13 @@ pub(super) fn plan_migration<'a>(
     let stay = app.instances.saturating_sub(good.saturating_add(promise.placed));
     candidates.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let staying = candidates.split_off(candidates.len().saturating_sub(stay as usize));
-    Some(Migration { migrating: candidates, staying, blockers: promise.blockers, all, cause })
+    Some(Migration {
+        migrating: candidates,
+        unmovable: staying,
+        blockers: promise.blockers,
+        all,
+        cause,
+    })
 }
 
 /// Returns the tasks that should migrate next, and the reason.

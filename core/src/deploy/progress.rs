@@ -61,7 +61,9 @@ pub fn progress<'a>(deployment: &'a Deployment, state: &'a State) -> Vec<Progres
     for (at, step) in deployment.plan.steps.iter().enumerate() {
         for action in &step.actions {
             match all.iter_mut().find(|(_, existing)| existing.app_id == action.app_id) {
-                Some(existing) if existing.0 < deployment.current_step as usize => *existing = (at, action),
+                Some(existing) if existing.0 < deployment.current_step as usize => {
+                    *existing = (at, action)
+                }
                 Some(_) => {}
                 None => all.push((at, action)),
             }

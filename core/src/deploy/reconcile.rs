@@ -30,7 +30,7 @@ pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
         state.apps.iter().filter(|(id, r)| have(id) != r.app.instances || misplaced.contains(id));
     let off = off.map(|(id, _)| id);
     let mut plan = None;
-    off.chain(state.leaving.keys())
+    off.chain(state.terminating.keys())
         .filter(|id| free(id))
         .flat_map(|id| to_commands(state, id, moves(state, id, &mut plan), ids))
         .collect()

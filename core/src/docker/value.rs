@@ -138,8 +138,10 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
 pub(super) fn volume(text: &str) -> Option<(String, String, bool)> {
     let mut parts = text.split(':');
     let (host, container) = (parts.next()?, parts.next()?);
-    let options: Vec<&str> = parts.next().map(|options| options.split(',').collect()).unwrap_or_default();
-    let is_supported = options.iter().all(|option| *option == "ro" || IGNORED_VOLUME_OPTIONS.contains(option));
+    let options: Vec<&str> =
+        parts.next().map(|options| options.split(',').collect()).unwrap_or_default();
+    let is_supported =
+        options.iter().all(|option| *option == "ro" || IGNORED_VOLUME_OPTIONS.contains(option));
     let absolute = host.starts_with('/') && container.starts_with('/');
     (is_supported && absolute && parts.next().is_none())
         .then(|| (host.into(), container.into(), !options.contains(&"ro")))

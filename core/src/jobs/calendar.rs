@@ -152,7 +152,8 @@ fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), Sch
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(civil::Time::midnight()));
     let offset = pieces.to_numeric_offset();
     let offset_zone = offset.map_or(TimeZone::UTC, TimeZone::fixed);
-    let start = local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| refuse(&error))?;
+    let start =
+        local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| refuse(&error))?;
     let ms = start.timestamp().as_millisecond();
     let ms = u64::try_from(ms).map_err(|_| ScheduleError::TooEarly(text.into()))?;
     let offset = offset.filter(|offset| *offset != Offset::UTC);

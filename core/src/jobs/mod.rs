@@ -74,7 +74,7 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
         return None;
     };
     let next = schedule.next_after(date).filter(|next| *next < due)?;
-    Some(DueRun { job: record.job.name.clone(), due, deal: DueAction::Correct, next: Some(next) })
+    Some(DueRun { job: record.job.name.clone(), due, action: DueAction::Correct, next: Some(next) })
 }
 
 /// Decides how to handle a job that was due at `at`. `None` means that it must wait for its active
@@ -101,13 +101,15 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     };
     let next = schedule.next_after(from);
     let deal = if start { DueAction::Start } else { DueAction::Skip };
-    Some(DueRun { job: job.name.clone(), due: at, deal, next })
+    Some(DueRun { job: job.name.clone(), due: at, action: deal, next })
 }
 
 /// Returns the runs that exceeded their time limit, and the next such deadline.
 fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
     let (mut late, mut next) = (Vec::new(), None::<Time>);
-    for instance in state.instances.values().filter(|run_instance| run_instance.goal == Goal::Running) {
+    for instance in
+        state.instances.values().filter(|run_instance| run_instance.goal == Goal::Running)
+    {
         let Owner::Job(run) = &instance.owner else { continue };
         let started = run.started.or(instance.task.as_ref().and_then(|task| task.started_at));
         let Some(until) = started.zip(run.stop_after_ms).map(|(at, ms)| at.plus_ms(ms)) else {

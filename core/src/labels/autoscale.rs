@@ -158,7 +158,8 @@ mod tests {
 
     fn with(labels: &[(&str, &str)]) -> (Option<Policy>, Vec<&'static str>) {
         let mut app = App::with_defaults(AppId::new("/a"));
-        let to_label = |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
+        let to_label =
+            |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
         app.labels = labels.iter().map(to_label).collect();
         let (policy, bad) = policy(&app);
         (policy, bad.into_iter().map(|bad| bad.label).collect())

@@ -79,7 +79,8 @@ pub struct Deployment {
     pub rollouts: BTreeMap<AppId, Rollout>,
     /// The deployment that this one rolls back.
     #[serde(default)]
-    pub undoes: Option<RollbackOf>,
+    #[serde(rename = "undoes")]
+    pub rollback_of: Option<RollbackOf>,
 }
 
 impl Deployment {

@@ -56,7 +56,8 @@ impl State {
     /// Returns the fully qualified images that running apps and jobs need, each with one app that
     /// uses it.
     pub fn image_users(&self) -> BTreeMap<String, &App> {
-        let apps = self.apps.values().filter(|record| record.app.instances > 0 || record.sleeps);
+        let apps =
+            self.apps.values().filter(|record| record.app.instances > 0 || record.scaled_to_zero);
         let jobs = self.jobs.values().map(|record| &*record.job.app);
         let users = jobs.chain(apps.map(|record| &*record.app));
         users.flat_map(|app| app.images().map(move |image| (image, app))).collect()

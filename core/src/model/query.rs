@@ -60,7 +60,7 @@ impl State {
 
     /// Returns an app's record, even while the app is being removed.
     pub fn record(&self, app_id: &AppId) -> Option<&AppRecord> {
-        self.apps.get(app_id).or_else(|| self.leaving.get(app_id))
+        self.apps.get(app_id).or_else(|| self.terminating.get(app_id))
     }
 
     /// Returns the definition that an instance runs: its app at the instance's version.
@@ -84,9 +84,11 @@ impl State {
         let Some(run) = instance.owner.run() else { return false };
         let concurrent = self.jobs.get(&run.job).is_some_and(|record| record.job.concurrent);
         // A run that is being retried goes first; the others follow in due order.
-        let queue_key = |queued: &Instance| (queued.incarnation == 1, queued.owner.run().map(|run| run.due));
+        let queue_key =
+            |queued: &Instance| (queued.incarnation == 1, queued.owner.run().map(|run| run.due));
         let goes_on = |other: &&Instance| {
-            other.task.is_some() || (queue_key(other), &other.id) < (queue_key(instance), &instance.id)
+            other.task.is_some()
+                || (queue_key(other), &other.id) < (queue_key(instance), &instance.id)
         };
         let others = self.runs_of(&run.job).into_iter().filter(|other| other.id != instance.id);
         !concurrent && others.into_iter().any(|other| goes_on(&other))
@@ -317,7 +319,10 @@ impl State {
         let mut placements: BTreeMap<&AppId, Vec<(Time, TaskPlace)>> = BTreeMap::new();
         for (instance, task) in tasks {
             let placement = self.place_of(task);
-            placements.entry(&instance.app_id).or_default().push((instance.assigned_version(), placement));
+            placements
+                .entry(&instance.app_id)
+                .or_default()
+                .push((instance.assigned_version(), placement));
         }
         placements
     }

@@ -28,7 +28,8 @@ pub struct State {
     pub agents: BTreeMap<AgentId, Agent>,
     /// Unreachable agents, with the time at which each became unreachable.
     #[serde(default)]
-    pub away: BTreeMap<AgentId, Time>,
+    #[serde(rename = "away")]
+    pub unreachable_since: BTreeMap<AgentId, Time>,
     /// Instances that have been unreachable for so long that they no longer count.
     #[serde(default)]
     pub inactive: BTreeSet<InstanceId>,
@@ -48,7 +49,8 @@ pub struct State {
     pub apps: BTreeMap<AppId, AppRecord>,
     /// Removed apps whose instances are still stopping. The API never shows them.
     #[serde(default)]
-    pub leaving: BTreeMap<AppId, AppRecord>,
+    #[serde(rename = "leaving")]
+    pub terminating: BTreeMap<AppId, AppRecord>,
     pub instances: BTreeMap<InstanceId, Instance>,
     pub deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
     /// URLs, set by users, to which events are posted.
@@ -72,13 +74,15 @@ pub struct State {
     /// delete only volumes listed here. These are never needed again, so a stale copy of this map
     /// is harmless.
     #[serde(default)]
-    pub given_up: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
+    #[serde(rename = "given_up")]
+    pub released_volumes: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
     /// Images that were loaded into the cluster, by full name.
     #[serde(default)]
     pub image_names: BTreeMap<String, ImageName>,
     /// Retained data of removed instances. An app gets it back if it is recreated.
     #[serde(default)]
-    pub kept: BTreeMap<InstanceId, RetainedData>,
+    #[serde(rename = "kept")]
+    pub retained_data: BTreeMap<InstanceId, RetainedData>,
     /// Each agent's part of the address range for containers.
     #[serde(default)]
     pub subnets: BTreeMap<AgentId, u16>,
@@ -115,22 +119,26 @@ pub struct AppRecord {
     pub last_failure: Option<TaskFailure>,
     /// Unexpected task exits, oldest first.
     #[serde(default)]
-    pub ends: Vec<TaskExit>,
+    #[serde(rename = "ends")]
+    pub exits: Vec<TaskExit>,
     /// The agents on which the current configuration has failed.
     #[serde(default)]
     pub failures: BTreeMap<AgentId, Failures>,
     /// Configurations that worked, by the time of their change.
     #[serde(default)]
-    pub worked: BTreeSet<Time>,
+    #[serde(rename = "worked")]
+    pub known_good: BTreeSet<Time>,
     /// The last change that was rolled back.
     #[serde(default)]
-    pub taken_back: Option<RollbackRecord>,
+    #[serde(rename = "taken_back")]
+    pub last_rollback: Option<RollbackRecord>,
     /// The audit log, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub notes: VecDeque<AuditRecord>,
     /// The app has scaled to zero, and the next request starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub sleeps: bool,
+    #[serde(rename = "sleeps")]
+    pub scaled_to_zero: bool,
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.
@@ -141,14 +149,16 @@ pub struct AuditRecord {
     pub user: Option<String>,
     /// The client's address.
     pub from: String,
-    pub deed: AuditEntry,
+    #[serde(rename = "deed")]
+    pub entry: AuditEntry,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditEntry {
     /// Created, updated or restarted. The new version equals the record's time.
     Deployed,
-    TakenBack,
+    #[serde(rename = "TakenBack")]
+    RolledBack,
     Promoted,
     Stopped {
         tasks: u32,

@@ -26,7 +26,8 @@ pub type Permissions = BTreeMap<GroupId, Role>;
 pub struct User {
     /// The argon2 hash; `None` if the user has only tokens.
     pub password: Option<String>,
-    pub rights: Permissions,
+    #[serde(rename = "rights")]
+    pub permissions: Permissions,
     /// Tokens by name.
     pub tokens: BTreeMap<String, UserToken>,
     pub created_at: Time,
@@ -105,13 +106,13 @@ impl State {
         };
         let mut filtered = self.clone();
         filtered.apps.retain(|id, _| app(id));
-        filtered.leaving.retain(|id, _| app(id));
+        filtered.terminating.retain(|id, _| app(id));
         filtered.instances.retain(|_, instance| app(&instance.app_id));
         filtered.deployments.retain(|_, deployment| deployment.affected().iter().all(app));
         filtered.groups.retain(|id, _| leads_to(id));
         filtered.group_history.clear();
         filtered.secrets.retain(|name, _| sees(name));
-        filtered.kept.retain(|_, retained| app(&retained.app_id));
+        filtered.retained_data.retain(|_, retained| app(&retained.app_id));
         filtered.jobs.retain(|name, _| app(&name.path()));
         filtered.callbacks.clear();
         filtered.users.clear();

@@ -221,8 +221,8 @@ fn offers_by_state(state: &State) -> Vec<Offer> {
             vitals: Vitals::default(),
             own_ports: vec![],
             occupied_ports: vec![],
-            forbids: <_>::default(),
-            knows_jobs: true,
+            denied: <_>::default(),
+            supports_jobs: true,
         }
     };
     reachable.map(offer).collect()

@@ -84,8 +84,9 @@ impl Rules {
                 None => tally.values(&rule.field).next().is_none_or(|first| first == value),
             },
             Operator::GroupBy => spreads(operand, &rule.field, value, tally),
-            Operator::Like => operand
-                .is_some_and(|operand| names().any(|name| self.matches(operand, name) == Some(true))),
+            Operator::Like => operand.is_some_and(|operand| {
+                names().any(|name| self.matches(operand, name) == Some(true))
+            }),
             Operator::Unlike => operand.is_some_and(|operand| {
                 names().all(|name| self.matches(operand, name) == Some(false))
             }),

@@ -10,7 +10,7 @@ pub(super) struct FreeDevices<'a> {
 
 impl<'a> FreeDevices<'a> {
     pub fn of(offer: &'a Offer) -> Self {
-        let is_in_use = |device: &OfferedDevice| device.taken && !device.shared;
+        let is_in_use = |device: &OfferedDevice| device.in_use && !device.shared;
         Self { devices: offer.devices.iter().map(|device| (device, is_in_use(device))).collect() }
     }
 
@@ -23,7 +23,7 @@ impl<'a> FreeDevices<'a> {
         let missing = requests.iter().zip(&served).filter(|(_, served)| served.is_none());
         let reason = |(request, _): (&DeviceRequest, _)| Reason::DeviceMissing {
             id: request.id.clone(),
-            taken: self.devices.iter().any(|(device, _)| device.ids.contains(&request.id)),
+            in_use: self.devices.iter().any(|(device, _)| device.ids.contains(&request.id)),
         };
         let missing: Vec<Reason> = missing.map(reason).collect();
         if missing.is_empty() { Ok(()) } else { Err(missing) }

@@ -203,13 +203,14 @@ fn reasons_against(
             reasons.push(Reason::UnfulfilledConstraint { rule: constraint::text(constraint) });
         }
     }
-    if !open.offer.forbids.is_empty() {
+    if !open.offer.denied.is_empty() {
         let needs = app.permissions();
-        let forbidden = needs.intersection(&open.offer.forbids);
+        let forbidden = needs.intersection(&open.offer.denied);
         let host = &open.offer.hostname;
-        reasons.extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
+        reasons
+            .extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
     }
-    if app.id.is_job() && !open.offer.knows_jobs {
+    if app.id.is_job() && !open.offer.supports_jobs {
         reasons.push(Reason::JobsUnsupported { host: open.offer.hostname.clone() });
     }
     let missing = demand.missing_secrets.iter();

@@ -14,7 +14,7 @@ pub(super) struct FreePorts {
     /// points to the following port.
     start: u64,
     /// Ports on which the node itself listens.
-    own: Vec<u16>,
+    node_ports: Vec<u16>,
 }
 
 impl FreePorts {
@@ -22,7 +22,7 @@ impl FreePorts {
         let ranges = without_ports(&offer.ports, &offer.own_ports);
         let fixed_ports: Vec<u16> = fixed_ports.iter().copied().collect();
         let any = without_ports(&ranges, &fixed_ports);
-        Self { all: ranges, any, start: seed, own: offer.own_ports.clone() }
+        Self { all: ranges, any, start: seed, node_ports: offer.own_ports.clone() }
     }
 
     /// Whether a task with these requests can get its ports.
@@ -31,7 +31,8 @@ impl FreePorts {
         let mut missing = Vec::new();
         for request in requests {
             let Some(port) = request.fixed else { continue };
-            let twice = requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
+            let twice =
+                requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
             if twice || !self.all.iter().any(|range| range.contains(port)) {
                 missing.push(port);
             }
@@ -42,8 +43,9 @@ impl FreePorts {
             return Ok(());
         }
         let required = u32::try_from(requests.len()).unwrap_or(u32::MAX);
-        let system_ports = missing.iter().filter(|port| self.own.contains(port)).copied().collect();
-        Err(Reason::InsufficientPorts { wanted: required, missing, own: system_ports })
+        let system_ports =
+            missing.iter().filter(|port| self.node_ports.contains(port)).copied().collect();
+        Err(Reason::InsufficientPorts { required, missing, node_ports: system_ports })
     }
 
     /// Allocates ports for requests that [`FreePorts::check`] accepted.

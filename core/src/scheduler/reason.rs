@@ -53,16 +53,16 @@ pub enum Reason {
     /// `wanted` is the total number of ports requested, and `missing` lists the fixed ports that
     /// are not free.
     InsufficientPorts {
-        wanted: u32,
+        required: u32,
         missing: Vec<u16>,
         /// The missing ports on which the node itself listens.
-        own: Vec<u16>,
+        node_ports: Vec<u16>,
     },
     /// Marathon has no name for this; it is reported as an unfulfilled constraint. `taken`: the
     /// agent has the device, but another task holds it.
     DeviceMissing {
         id: String,
-        taken: bool,
+        in_use: bool,
     },
     /// The agent runs an older version, which would restart a finished job run.
     JobsUnsupported {
@@ -141,17 +141,19 @@ impl Reason {
             Reason::InsufficientGpus { need, free } => {
                 describe_shortage("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
-            Reason::InsufficientPorts { wanted: required, missing, .. } if missing.is_empty() => {
+            Reason::InsufficientPorts { required, missing, .. } if missing.is_empty() => {
                 format!("not enough free host ports (needs {required})")
             }
-            Reason::InsufficientPorts { own: system_ports, .. } if !system_ports.is_empty() => {
+            Reason::InsufficientPorts { node_ports: system_ports, .. }
+                if !system_ports.is_empty() =>
+            {
                 format!("host port {} is used by bramble", numbers(system_ports))
             }
             Reason::InsufficientPorts { missing, .. } => {
                 format!("host port {} is in use", numbers(missing))
             }
-            Reason::DeviceMissing { id, taken: false } => format!("device {id} not found"),
-            Reason::DeviceMissing { id, taken: true } => {
+            Reason::DeviceMissing { id, in_use: false } => format!("device {id} not found"),
+            Reason::DeviceMissing { id, in_use: true } => {
                 format!("device {id} is in use by another task")
             }
             Reason::JobsUnsupported { .. } => {
@@ -204,7 +206,9 @@ impl Reason {
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
                 "request fewer host ports".to_string()
             }
-            Reason::InsufficientPorts { own: system_ports, .. } if !system_ports.is_empty() => {
+            Reason::InsufficientPorts { node_ports: system_ports, .. }
+                if !system_ports.is_empty() =>
+            {
                 "choose another port, or start the node with a different --http (API) or \
                  --quic (cluster)"
                     .to_string()
@@ -212,7 +216,7 @@ impl Reason {
             Reason::InsufficientPorts { missing, .. } => {
                 format!("free host port {}, or request port 0 (any)", numbers(missing))
             }
-            Reason::DeviceMissing { id, taken: false } => format!("connect {id} to this node"),
+            Reason::DeviceMissing { id, in_use: false } => format!("connect {id} to this node"),
             Reason::DeviceMissing { .. } => {
                 "connect another device, or stop the task that uses it".to_string()
             }
@@ -292,15 +296,23 @@ mod tests {
             ),
             (Reason::InsufficientGpus { need: 1, free: 0 }, "gpus: needs 1, 0 free, 1 short"),
             (
-                Reason::InsufficientPorts { wanted: 3, missing: vec![80, 443], own: vec![] },
+                Reason::InsufficientPorts {
+                    required: 3,
+                    missing: vec![80, 443],
+                    node_ports: vec![],
+                },
                 "host port 80, 443 is in use",
             ),
             (
-                Reason::InsufficientPorts { wanted: 3, missing: vec![], own: vec![] },
+                Reason::InsufficientPorts { required: 3, missing: vec![], node_ports: vec![] },
                 "not enough free host ports (needs 3)",
             ),
             (
-                Reason::InsufficientPorts { wanted: 1, missing: vec![8080], own: vec![8080] },
+                Reason::InsufficientPorts {
+                    required: 1,
+                    missing: vec![8080],
+                    node_ports: vec![8080],
+                },
                 "host port 8080 is used by bramble",
             ),
             (
@@ -315,11 +327,11 @@ mod tests {
             (Reason::AgentMaintenance { host: "n1".into() }, "node is draining"),
             (Reason::TaskMigrating, "a task of the app is migrating off this node"),
             (
-                Reason::DeviceMissing { id: "usb:10c4:ea60".into(), taken: false },
+                Reason::DeviceMissing { id: "usb:10c4:ea60".into(), in_use: false },
                 "device usb:10c4:ea60 not found",
             ),
             (
-                Reason::DeviceMissing { id: "i2c:1".into(), taken: true },
+                Reason::DeviceMissing { id: "i2c:1".into(), in_use: true },
                 "device i2c:1 is in use by another task",
             ),
         ];

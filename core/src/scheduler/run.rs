@@ -4,8 +4,15 @@ use super::{Offer, forecast_pending};
 use crate::model::{Instance, State, Time};
 
 /// Returns why a run is pending; empty if the run has a task or can be scheduled now.
-pub fn run_pending_reason(state: &State, offers: Vec<Offer>, instance: &Instance, now: Time) -> String {
-    let Some(run) = instance.owner.run().filter(|_| instance.task.is_none()) else { return String::new() };
+pub fn run_pending_reason(
+    state: &State,
+    offers: Vec<Offer>,
+    instance: &Instance,
+    now: Time,
+) -> String {
+    let Some(run) = instance.owner.run().filter(|_| instance.task.is_none()) else {
+        return String::new();
+    };
     if let Some(failed) = &run.failed {
         let number = instance.incarnation.saturating_sub(1);
         let message = format!("attempt {number} failed: {}", failed.message);

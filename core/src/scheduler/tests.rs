@@ -218,8 +218,8 @@ fn offer(name: &str, cpus_milli: u64, mem_bytes: u64) -> Offer {
         vitals: <_>::default(),
         own_ports: vec![],
         occupied_ports: vec![],
-        forbids: <_>::default(),
-        knows_jobs: true,
+        denied: <_>::default(),
+        supports_jobs: true,
     }
 }
 
@@ -264,14 +264,15 @@ fn tasks_spread_then_prefer_the_most_free_resources() {
 #[test]
 fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
     let mut careful = offer("n1", 300, 300);
-    careful.forbids = [Permission::HostVolumes, Permission::Privileged].into();
+    careful.denied = [Permission::HostVolumes, Permission::Privileged].into();
     let open = offer("n2", 100, 100);
     let mut app = small("/a");
     let (extract, executable, cache) = (false, false, false);
     let uri = "file:///etc/motd".into();
     app.fetch = vec![Fetch { uri, extract, executable, cache, dest_path: None }];
     let (app, unprivileged) = (leak(app), leak(small("/b")));
-    let placement = place(&[careful.clone(), open], &demands(&[app, unprivileged]), &Policy::default());
+    let placement =
+        place(&[careful.clone(), open], &demands(&[app, unprivileged]), &Policy::default());
     assert_eq!(hosts(&placement), ["n2", "n1"]);
     let refusal = place(&[careful], &demands(&[app]), &Policy::default()).refused.remove(0);
     let reason = &refusal.per_agent[0].1[0];
@@ -302,7 +303,7 @@ fn a_refusal_names_all_that_is_missing() {
             Reason::InsufficientMemory { need_bytes: 500, free_bytes: 200 },
             Reason::InsufficientDisk { need_bytes: 500, free_bytes: 100 },
             Reason::InsufficientGpus { need: 1, free: 0 },
-            Reason::InsufficientPorts { wanted: 5, missing: vec![], own: vec![] },
+            Reason::InsufficientPorts { required: 5, missing: vec![], node_ports: vec![] },
         ]
     );
     let positions: Vec<usize> = reasons

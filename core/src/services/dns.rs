@@ -69,7 +69,7 @@ impl DnsRecords {
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let mut found = match parts[..] {
             [ZONE] => Vec::new(),
-            ["leader" | FRAMEWORK, ZONE] => self.nodes(|node| node.leads),
+            ["leader" | FRAMEWORK, ZONE] => self.nodes(|node| node.is_leader),
             ["master", ZONE] => self.nodes(|node| node.master),
             ["slave", ZONE] => self.nodes(|node| node.agent),
             [master, ZONE] => vec![self.master(master)?],

@@ -41,7 +41,8 @@ pub struct NodeAddress {
     pub agent: bool,
     pub master: bool,
     /// Whether the node is the leader.
-    pub leads: bool,
+    #[serde(rename = "leads")]
+    pub is_leader: bool,
 }
 
 /// An app or a pod, as its clients see it.
@@ -71,7 +72,8 @@ pub struct ServicePort {
     pub clients: Vec<String>,
     /// Port numbers that an older app already uses, with that app.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub taken: BTreeMap<u16, AppId>,
+    #[serde(rename = "taken")]
+    pub conflicts: BTreeMap<u16, AppId>,
 }
 
 fn is_default(options: &PortOptions) -> bool {
@@ -168,7 +170,7 @@ pub fn services(
     let mut table = BTreeMap::new();
     for (id, app_ports) in &ports {
         let mut ports = app_ports.clone();
-        ports.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
+        ports.iter_mut().for_each(|port| port.conflicts = holders.taken(id, port));
         let tasks = backends.remove(id).unwrap_or_default().into_iter();
         let service = Service { ports, backends: tasks.map(|(task, _)| task).collect() };
         let cached = before.get(*id).filter(|cached| ***cached == service);
@@ -183,7 +185,7 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
     let mut ports = all.get(id).cloned().unwrap_or_default();
     let holders = PortOwners::of(state, &all);
-    ports.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
+    ports.iter_mut().for_each(|port| port.conflicts = holders.taken(id, port));
     ports
 }
 
@@ -204,7 +206,8 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
 /// Returns a task's ports in the order of the current definition, with 0 for ports that the task
 /// was started without.
 fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
-    let (Some(record), Some(instance_app)) = (state.apps.get(&instance.app_id), state.app_of(instance))
+    let (Some(record), Some(instance_app)) =
+        (state.apps.get(&instance.app_id), state.app_of(instance))
     else {
         return task.ports.clone();
     };

@@ -22,7 +22,8 @@ pub struct PortOptions {
     pub open_to: PortExposure,
     pub balance: Balance,
     /// Send the client's address to the task (PROXY protocol, version 1).
-    pub tells_client: bool,
+    #[serde(rename = "tells_client")]
+    pub proxy_protocol: bool,
     /// If no task is running, connections and requests start a task and wait for it.
     #[serde(skip_serializing_if = "is_false")]
     pub wakes: bool,
@@ -100,7 +101,7 @@ impl ServicePort {
             options: PortOptions::default(),
             http: None,
             clients: Vec::new(),
-            taken: BTreeMap::new(),
+            conflicts: BTreeMap::new(),
         }
     }
 
@@ -154,7 +155,7 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
         true
     });
     read(LABEL_PROXY_PROTOCOL, "true or false", &mut |value| {
-        options.tells_client = value == "true";
+        options.proxy_protocol = value == "true";
         ["true", "false"].contains(&value)
     });
     (options, bad)

@@ -32,7 +32,7 @@ fn names() -> DnsRecords {
         ip: IpAddr::from([10, 0, 0, number]),
         agent,
         master,
-        leads: is_leader,
+        is_leader,
     };
     let nodes =
         vec![node(1, true, true, false), node(2, false, true, true), node(3, true, false, false)];

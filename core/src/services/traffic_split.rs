@@ -22,8 +22,9 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
         RolloutKind::Canary { .. } => {
             let Some(percent) = rollout_options(app).0.canary_percent() else { return };
             let ready = |want_new: bool| {
-                let ready =
-                    |(task, new): &&Versioned| *new == want_new && task.readiness == Readiness::Ready;
+                let ready = |(task, new): &&Versioned| {
+                    *new == want_new && task.readiness == Readiness::Ready
+                };
                 tasks.iter().filter(ready).count() as u32
             };
             // The tasks of each version share that version's percentage.

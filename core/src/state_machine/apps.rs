@@ -24,7 +24,7 @@ pub(super) struct ChangeRequest<'a> {
     pub unlocks: Unlocks<'a>,
     /// The deployment that this one rolls back. Its apps get their old configurations back instead
     /// of new ones, so tasks that still run those configurations are not replaced.
-    pub undoes: Option<RollbackOf>,
+    pub rollback_of: Option<RollbackOf>,
 }
 
 /// The deployments that a change cancels, in addition to those whose locks a forced change
@@ -45,8 +45,14 @@ pub(super) fn change(
     force: bool,
 ) -> Result<Vec<Event>, Rejection> {
     let unlocks = Unlocks { replaces: None, unchanged: true };
-    let request =
-        ChangeRequest { deployment_id, groups: &[], apps: changes, force, unlocks, undoes: None };
+    let request = ChangeRequest {
+        deployment_id,
+        groups: &[],
+        apps: changes,
+        force,
+        unlocks,
+        rollback_of: None,
+    };
     deploy_change(state, &request).map(|(_, events)| events)
 }
 
@@ -56,7 +62,7 @@ pub(super) fn deploy_change(
     request: &ChangeRequest<'_>,
 ) -> Result<(Time, Vec<Event>), Rejection> {
     let id = request.deployment_id;
-    let draft = resolved_draft(state, request.groups, request.apps, request.undoes.is_some())?;
+    let draft = resolved_draft(state, request.groups, request.apps, request.rollback_of.is_some())?;
     let changed = draft.changed(state);
     let replaces = request.unlocks.replaces.filter(|id| state.deployments.contains_key(id));
     let mut locks = state.locked_by(&changed);
@@ -75,12 +81,12 @@ pub(super) fn deploy_change(
     if state.deployments.len() - locks.len() >= DEPLOYMENTS_MAX as usize {
         return Err(Rejection::DeploymentsFull { max: DEPLOYMENTS_MAX });
     }
-    let deployment = deployment(state, id, &draft, request.undoes.clone())?;
+    let deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // Nothing below this point can fail.
     let mut events = Vec::new();
     for id in locks {
         if let Some(deployment) = state.deployments.remove(&id) {
-            events.push(cancellation_event(id, deployment, request.undoes.as_ref()));
+            events.push(cancellation_event(id, deployment, request.rollback_of.as_ref()));
         }
     }
     groups::record_history(state, &draft, &changed);
@@ -114,7 +120,7 @@ fn cancellation_event(
     rollback_of: Option<&RollbackOf>,
 ) -> Event {
     match rollback_of.filter(|undo| undo.id == id) {
-        Some(undo) => Event::DeploymentUndone { id, deployment, reason: undo.reason.clone() },
+        Some(undo) => Event::DeploymentRolledBack { id, deployment, reason: undo.reason.clone() },
         None => Event::DeploymentCancelled { id, deployment },
     }
 }
@@ -163,9 +169,9 @@ fn deployment(
     );
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
     let mut deployment =
-        Deployment { id, version, plan, current_step: 0, original, target, rollouts, undoes: rollback_of };
+        Deployment { id, version, plan, current_step: 0, original, target, rollouts, rollback_of };
     // A rollback never gets a rollout; otherwise two versions could replace each other forever.
-    if deployment.undoes.is_none() {
+    if deployment.rollback_of.is_none() {
         deployment.rollouts = rollouts::of(state, &deployment);
     }
     rollouts::enter_step(&mut deployment, state.now);
@@ -215,7 +221,7 @@ fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
         return;
     }
     if works {
-        record.worked.insert(record.app.last_config_change);
+        record.known_good.insert(record.app.last_config_change);
     }
     let (mut added_checks, mut removed_checks) = (Vec::new(), 0);
     if app.last_config_change != record.app.last_config_change {
@@ -224,7 +230,7 @@ fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
         added_checks.clone_from(&app.health_checks);
         removed_checks = checks_of(&record.app);
     }
-    record.sleeps &= app.instances == 0;
+    record.scaled_to_zero &= app.instances == 0;
     let earlier = std::mem::replace(&mut record.app, app);
     record.versions.push(earlier);
     events.push(Event::AppChanged { app_id: id, version, added_checks, removed_checks });
@@ -234,7 +240,7 @@ fn create(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     let (id, version) = (app.id.clone(), app.version);
     let added_checks = app.health_checks.clone();
     let mut record = AppRecord::new(app);
-    if let Some(removed) = state.leaving.remove(&id) {
+    if let Some(removed) = state.terminating.remove(&id) {
         // Tasks of the removed app are still stopping. Retain their definitions so that they are
         // not mistaken for tasks of the new app.
         record.versions = removed.versions;
@@ -261,7 +267,7 @@ fn remove(state: &mut State, id: &AppId, events: &mut Vec<Event>) {
     let removed_checks = checks_of(&record.app);
     events.push(Event::AppRemoved { app_id: id.clone(), removed_checks });
     if state.instances_of(id).next().is_some() {
-        state.leaving.insert(id.clone(), record);
+        state.terminating.insert(id.clone(), record);
     } else {
         events.push(Event::AppTerminated { app_id: id.clone() });
     }
@@ -320,7 +326,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
             keep
         });
     }
-    let AppRecord { app, versions, worked, .. } = record;
+    let AppRecord { app, versions, known_good: worked, .. } = record;
     worked.retain(|at| {
         app.last_config_change == *at || versions.iter().any(|v| v.last_config_change == *at)
     });

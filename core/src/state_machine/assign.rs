@@ -78,7 +78,9 @@ fn check(
         return Err(RefusedAssignment::Unsuitable);
     }
     let fresh = match &instance.reservation {
-        Some(reservation) if reservation.agent_id != agent.id => return Err(RefusedAssignment::NotReserved),
+        Some(reservation) if reservation.agent_id != agent.id => {
+            return Err(RefusedAssignment::NotReserved);
+        }
         Some(_) => None,
         None => Reservation::of(app, &instance.id, agent),
     };
@@ -86,7 +88,7 @@ fn check(
     // Same accounting as the scheduler: an agent that now offers less than its tasks hold has none
     // of that resource left, but may still take a task that does not need it.
     if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
-        return Err(RefusedAssignment::NotEnough);
+        return Err(RefusedAssignment::InsufficientResources);
     }
     if !ports_are_valid(app, agent, used, &placed.ports) {
         return Err(RefusedAssignment::PortTaken);
@@ -137,7 +139,8 @@ fn ports_are_valid(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> boo
             Some(fixed) => fixed == port,
             None => agent.ports.iter().any(|range| range.contains(port)),
         };
-        let twice = requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
+        let twice =
+            requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
         if port == 0 || !allowed || twice || used.ports.contains(&port) {
             return false;
         }

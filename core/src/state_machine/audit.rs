@@ -25,14 +25,16 @@ pub(super) fn record_request(
     match command {
         Command::ChangeApps { .. } | Command::ChangeGroup { .. } | Command::RollBack { .. } => {
             let entry = match command {
-                Command::RollBack { .. } => AuditEntry::TakenBack,
+                Command::RollBack { .. } => AuditEntry::RolledBack,
                 _ => AuditEntry::Deployed,
             };
             let started = events.iter().filter_map(|event| match event {
                 Event::DeploymentStarted { deployment, .. } => Some(deployment),
                 _ => None,
             });
-            deeds.extend(started.flat_map(|active| active.affected()).map(|app| (app, entry.clone())));
+            deeds.extend(
+                started.flat_map(|active| active.affected()).map(|app| (app, entry.clone())),
+            );
         }
         Command::StayStopped { app_id } => {
             deeds.insert(app_id.clone(), AuditEntry::Stopped { tasks: 0 });
@@ -59,14 +61,14 @@ pub(super) fn record_request(
     let at = state.now;
     for (id, entry) in deeds {
         let Some(record) = state.apps.get_mut(&id) else { continue };
-        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), deed: entry };
+        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), entry };
         add(&mut record.notes, note);
     }
 }
 
 /// Appends a record. Frequent autoscaling never displaces all other records.
 pub(super) fn add(notes: &mut VecDeque<AuditRecord>, note: AuditRecord) {
-    let scaled = |note: &AuditRecord| matches!(note.deed, AuditEntry::Scaled { .. });
+    let scaled = |note: &AuditRecord| matches!(note.entry, AuditEntry::Scaled { .. });
     notes.push_back(note);
     if notes.iter().filter(|note| scaled(note)).count() > SCALINGS_MAX {
         let oldest = notes.iter().position(scaled);

@@ -79,7 +79,7 @@ fn mark_known_good<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>)
         if state.has_healthy_task(id)
             && let Some(record) = state.apps.get_mut(id)
         {
-            record.worked.insert(record.app.last_config_change);
+            record.known_good.insert(record.app.last_config_change);
         }
     }
 }

@@ -102,7 +102,9 @@ pub(super) fn check_paths(
     for (id, _) in groups.iter().filter(|(_, record)| record.is_some()) {
         let app_id = AppId::new(id.as_str());
         let around = GroupId::ancestors(id.as_str()).map(AppId::new);
-        if let Some(app) = around.chain([app_id.clone()]).find(|a| current(state, apps, a).is_some()) {
+        if let Some(app) =
+            around.chain([app_id.clone()]).find(|a| current(state, apps, a).is_some())
+        {
             return Err(Rejection::PathTaken(app, app_id));
         }
     }
@@ -144,7 +146,8 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
     let (dead, alive) = (paths(false), paths(true));
     let version = draft.version;
     for (path, revives) in dead.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true))) {
-        let own_group = draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
+        let own_group =
+            draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
         for around in GroupId::ancestors(path).chain(own_group) {
             if current(state, &draft.apps, &AppId::new(around)).is_some() {
                 continue;

@@ -51,7 +51,8 @@ fn add_of(
     ids: &[InstanceId],
 ) -> Result<Vec<Event>, Rejection> {
     let mut seen = BTreeSet::new();
-    if let Some(duplicate) = ids.iter().find(|id| state.instances.contains_key(id) || !seen.insert(*id))
+    if let Some(duplicate) =
+        ids.iter().find(|id| state.instances.contains_key(id) || !seen.insert(*id))
     {
         return Err(Rejection::InstanceExists(duplicate.clone()));
     }
@@ -139,8 +140,8 @@ pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     let app_id = instance.app_id.clone();
     retention::retain_or_release(state, instance);
     events.push(Event::InstanceRemoved { instance_id: id.clone(), app_id: app_id.clone() });
-    if state.leaving.contains_key(&app_id) && state.instances_of(&app_id).next().is_none() {
-        state.leaving.remove(&app_id);
+    if state.terminating.contains_key(&app_id) && state.instances_of(&app_id).next().is_none() {
+        state.terminating.remove(&app_id);
         events.push(Event::AppTerminated { app_id });
     }
 }
@@ -162,7 +163,12 @@ pub(super) fn release_volume(
         }
         None => {
             // Its size on disk was never counted.
-            state.given_up.entry(agent_id.clone()).or_default().entry(id.clone()).or_insert(0);
+            state
+                .released_volumes
+                .entry(agent_id.clone())
+                .or_default()
+                .entry(id.clone())
+                .or_insert(0);
             Ok(Vec::new())
         }
     }
@@ -170,9 +176,9 @@ pub(super) fn release_volume(
 
 /// Records that these volumes have been deleted, which frees their reserved disk space.
 pub(super) fn forget_volumes(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
-    let Some(released) = state.given_up.get_mut(agent_id) else { return };
+    let Some(released) = state.released_volumes.get_mut(agent_id) else { return };
     released.retain(|id, _| !ids.contains(id));
     if released.is_empty() {
-        state.given_up.remove(agent_id);
+        state.released_volumes.remove(agent_id);
     }
 }

@@ -41,10 +41,12 @@ pub(super) fn put(
     }
     let mut job = job.clone();
     let existing = state.jobs.get(&job.name);
-    let version = existing.map_or(Time(0), |existing| existing.job.app.version.plus_ms(1)).max(state.now);
+    let version =
+        existing.map_or(Time(0), |existing| existing.job.app.version.plus_ms(1)).max(state.now);
     Arc::make_mut(&mut job.app).version = version;
     let name = job.name.clone();
-    let before = existing.map(|existing| existing.job.clone()).filter(|_| state.level >= level::JOB_QUEUE);
+    let before =
+        existing.map(|existing| existing.job.clone()).filter(|_| state.level >= level::JOB_QUEUE);
     let has_run = state.has_run(&name);
     match state.jobs.get_mut(&name).map(Arc::make_mut) {
         Some(record) => {
@@ -152,7 +154,7 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
 pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Event> {
     state.jobs_at = at;
     let mut events = Vec::new();
-    for DueRun { job: name, due, deal, next } in all {
+    for DueRun { job: name, due, action: deal, next } in all {
         let again = had_run(state, name, *due);
         let lists = state.level >= level::JOB_QUEUE;
         let merged =

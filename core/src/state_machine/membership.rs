@@ -14,12 +14,12 @@ pub(super) fn bootstrap(
     bootstrap_node: &Node,
 ) -> Result<Vec<Event>, Rejection> {
     if state.cluster.is_some() {
-        return Err(Rejection::AlreadyFounded);
+        return Err(Rejection::AlreadyBootstrapped);
     }
     state.cluster = Some(cluster.clone());
     state.nodes.insert(bootstrap_node.id.clone(), bootstrap_node.clone());
     Ok(vec![
-        Event::ClusterFounded { cluster_id: cluster.id.clone() },
+        Event::ClusterBootstrapped { cluster_id: cluster.id.clone() },
         Event::NodeAdmitted { node_id: bootstrap_node.id.clone() },
     ])
 }
@@ -30,7 +30,9 @@ pub(super) fn admit(state: &mut State, node: &Node) -> Result<Vec<Event>, Reject
     state.removed.remove(&node.id);
     match state.nodes.get_mut(&node.id) {
         // The key cannot differ (the id is its hash), and the time of the first admission is kept.
-        Some(existing) if existing.name == node.name && existing.role == node.role => return Ok(Vec::new()),
+        Some(existing) if existing.name == node.name && existing.role == node.role => {
+            return Ok(Vec::new());
+        }
         Some(existing) => {
             existing.name = node.name.clone();
             existing.role = node.role;
@@ -51,7 +53,7 @@ pub(super) fn rotate_token(
     if sealed.is_some_and(|sealed| key != Some(sealed.key_id.as_str())) {
         return Err(Rejection::OtherDataKey);
     }
-    let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
     cluster.join_secret_sha256 = digest.to_string();
     cluster.join_token = sealed.map(|sealed| sealed.token.clone());
     Ok(vec![Event::TokenRotated])
@@ -67,8 +69,8 @@ pub(super) fn store_ca(
     if state.data_key.as_ref().is_none_or(|current_key| current_key.id != key_id) {
         return Err(Rejection::OtherDataKey);
     }
-    let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
-    cluster.authority = Some(ca.clone());
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
+    cluster.ca_key = Some(ca.clone());
     cluster.join_token = Some(join_token.clone());
     Ok(Vec::new())
 }
@@ -102,7 +104,8 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
 
 /// Returns whether constraints may evaluate differently for the agent than before.
 fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
-    let constraint_fields = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
+    let constraint_fields =
+        |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
     constraint_fields(earlier) != constraint_fields(now)
 }
 

@@ -70,7 +70,9 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
 
 fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
     match command {
-        Command::Found { cluster, founder: bootstrap_node } => membership::bootstrap(state, cluster, bootstrap_node),
+        Command::Bootstrap { cluster, bootstrap_node } => {
+            membership::bootstrap(state, cluster, bootstrap_node)
+        }
         Command::AdmitNode { node } => membership::admit(state, node),
         Command::RotateToken { join_secret_sha256, sealed } => {
             membership::rotate_token(state, join_secret_sha256, sealed.as_ref())
@@ -93,7 +95,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             let (force, replaces) = (*force, replaces.as_ref());
             let unlocks = Unlocks { replaces, unchanged: false };
             let rollback_of = None;
-            let request = ChangeRequest { deployment_id, groups, apps, force, unlocks, undoes: rollback_of };
+            let request =
+                ChangeRequest { deployment_id, groups, apps, force, unlocks, rollback_of };
             groups::change(state, group, &request)
         }
         Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
@@ -106,10 +109,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::ResetDelay { app_id } => deployments::reset_delay(state, app_id),
         Command::AddCallback { url } => callbacks::add(state, url),
         Command::RemoveCallback { url } => Ok(callbacks::remove(state, url)),
-        Command::KeepDataKey { id, node_id, copy } => {
+        Command::StoreDataKey { id, node_id, copy } => {
             secrets::store_data_key(state, id, node_id, copy)
         }
-        Command::KeepAuthority { key_id, authority: ca, join_token } => {
+        Command::StoreCaKey { key_id, ca_key: ca, join_token } => {
             membership::store_ca(state, key_id, ca, join_token)
         }
         Command::PutSecret { name, key_id, value } => secrets::put(state, name, key_id, value),
@@ -119,7 +122,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::ChangeAgent { agent_id, change } => agents::change(state, agent_id, change),
         Command::Resize { app_id, ids } => resize::begin(state, app_id, ids),
         Command::Wipe { ids } => Ok(instances::wipe(state, ids)),
-        Command::GiveUpVolume { agent_id, id } => instances::release_volume(state, agent_id, id),
+        Command::ReleaseVolume { agent_id, id } => instances::release_volume(state, agent_id, id),
         Command::ForgetVolumes { agent_id, ids } => {
             instances::forget_volumes(state, agent_id, ids);
             Ok(Vec::new())

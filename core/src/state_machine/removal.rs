@@ -53,15 +53,15 @@ pub(super) fn remove_node(
         }
     }
     state.agents.remove(&agent_id);
-    state.away.remove(&agent_id);
+    state.unreachable_since.remove(&agent_id);
     state.dropouts.remove(&agent_id);
     state.agent_settings.remove(&agent_id);
     state.draining.remove(&agent_id);
     state.arrived.remove(&agent_id);
     state.subnets.remove(&agent_id);
     // The agent that could delete or restore the data is gone.
-    state.given_up.remove(&agent_id);
-    state.kept.retain(|_, data| data.reservation.agent_id != agent_id);
+    state.released_volumes.remove(&agent_id);
+    state.retained_data.retain(|_, data| data.reservation.agent_id != agent_id);
     Ok(events)
 }
 
@@ -85,13 +85,13 @@ pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Even
     if !same {
         return Err(Rejection::SecretsChanged);
     }
-    let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
     let earlier = std::mem::replace(&mut cluster.ca_certificate, keys.ca_certificate.clone());
     cluster.previous.push(earlier);
     if cluster.previous.len() > PREVIOUS_CAS_MAX as usize {
         cluster.previous.remove(0);
     }
-    cluster.authority = Some(keys.authority.clone());
+    cluster.ca_key = Some(keys.ca_key.clone());
     cluster.join_token = Some(keys.join_token.clone());
     cluster.join_secret_sha256 = keys.join_secret_sha256.clone();
     cluster.rotation_due = false;

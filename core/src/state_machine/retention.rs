@@ -20,19 +20,19 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
         incarnation: instance.incarnation.saturating_add(u32::from(instance.task.is_some())),
         since: state.now,
     };
-    state.kept.insert(instance.id, data);
+    state.retained_data.insert(instance.id, data);
     evict_oldest(state, &agent_id);
 }
 
 /// Marks the volumes for deletion by their agent. This is the only way in which data is deleted.
 pub(super) fn release(state: &mut State, reservation: Reservation) {
-    let released = state.given_up.entry(reservation.agent_id).or_default();
+    let released = state.released_volumes.entry(reservation.agent_id).or_default();
     released.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
 }
 
 /// Releases the retained data of an instance.
 pub(super) fn forget(state: &mut State, id: &InstanceId) {
-    if let Some(data) = state.kept.remove(id) {
+    if let Some(data) = state.retained_data.remove(id) {
         release(state, data.reservation);
     }
 }
@@ -42,7 +42,8 @@ pub(super) fn forget(state: &mut State, id: &InstanceId) {
 fn evict_oldest(state: &mut State, agent_id: &AgentId) {
     let share =
         state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / RETAINED_DISK_DIVISOR);
-    let on_agent = state.kept.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
+    let on_agent =
+        state.retained_data.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
     let mut on_agent: Vec<_> = on_agent
         .map(|(id, data)| (Reverse(data.since), id.clone(), data.reservation.resources()))
         .collect();
@@ -58,7 +59,7 @@ fn evict_oldest(state: &mut State, agent_id: &AgentId) {
 
 /// Recreates an instance from its retained data, if there is any.
 pub(super) fn revive(state: &mut State, id: &InstanceId) {
-    let Some(data) = state.kept.remove(id) else { return };
+    let Some(data) = state.retained_data.remove(id) else { return };
     let mut instance = Instance::waiting(id.clone(), data.app_id, Time(0), state.now);
     instance.incarnation = data.incarnation;
     instance.reservation = Some(data.reservation);
@@ -73,7 +74,8 @@ pub(super) fn inherit(state: &mut State, app: &App) {
         return;
     }
     let agents = &state.agents;
-    let is_reachable = |r: &Reservation| agents.get(&r.agent_id).is_some_and(|agent| agent.reachable);
+    let is_reachable =
+        |r: &Reservation| agents.get(&r.agent_id).is_some_and(|agent| agent.reachable);
     for instance in state.instances.values_mut().filter(|i| i.app_id == app.id && !i.wiped) {
         if instance.reservation.as_ref().is_some_and(|r| r.fits(app) && is_reachable(r)) {
             instance.goal = Goal::Stopped;
@@ -84,5 +86,5 @@ pub(super) fn inherit(state: &mut State, app: &App) {
 /// Returns the instance whose retained data includes a volume.
 pub(super) fn owner(state: &State, volume: &VolumeId) -> Option<InstanceId> {
     let holds = |data: &RetainedData| data.reservation.volumes.iter().any(|v| v.id == *volume);
-    state.kept.iter().find(|(_, data)| holds(data)).map(|(id, _)| id.clone())
+    state.retained_data.iter().find(|(_, data)| holds(data)).map(|(id, _)| id.clone())
 }

@@ -48,7 +48,7 @@ pub(super) fn roll_back(
         apps: &apps,
         force: true,
         unlocks,
-        undoes: Some(rollback_of),
+        rollback_of: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
     if state.level >= level::HISTORY {
@@ -56,7 +56,7 @@ pub(super) fn roll_back(
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {
                 let by = record.app.version;
-                record.taken_back = Some(RollbackRecord { version, by, at, reason });
+                record.last_rollback = Some(RollbackRecord { version, by, at, reason });
             }
         }
     }
@@ -88,7 +88,11 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         let prefix = id.prefix();
         let inner = state.groups.keys().filter(|group| group.0.starts_with(&prefix));
         let mut inner = inner.map(|group| deployment.target.groups.contains_key(group));
-        if came && apart && inner.all(|in_target| in_target) && state.apps_below(id).all(|(app, _)| new(app)) {
+        if came
+            && apart
+            && inner.all(|in_target| in_target)
+            && state.apps_below(id).all(|(app, _)| new(app))
+        {
             removed.push(id.clone());
         }
     }

@@ -37,14 +37,15 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         Some(earlier) => (earlier.stable, earlier.stable_instances),
         None if same => return None,
         // The version that was scaled to zero serves requests during the rollout.
-        None if state.apps.get(&old.id).is_some_and(|record| record.sleeps) => {
+        None if state.apps.get(&old.id).is_some_and(|record| record.scaled_to_zero) => {
             (stable_version(state, old), new.instances)
         }
         None => (stable_version(state, old), old.instances),
     };
     let (options, _) = rollout_options(new);
     // With no stable instances to keep running, a staged rollout is unnecessary.
-    let kind = if stable_instances == 0 { RolloutKind::Rolling } else { options.kind(new.instances) };
+    let kind =
+        if stable_instances == 0 { RolloutKind::Rolling } else { options.kind(new.instances) };
     let needs_rollout = kind != RolloutKind::Rolling || options.rollback_after_ms.is_some();
     needs_rollout.then(|| Rollout {
         kind,
@@ -62,7 +63,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
 fn stable_version(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.level >= level::HISTORY);
     let fails = |record: &&AppRecord| {
-        !record.worked.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
+        !record.known_good.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
     };
     record.filter(fails).and_then(AppRecord::rollback_target).map_or(old.version, |app| app.version)
 }

@@ -100,8 +100,10 @@ pub(super) fn add(
 
 /// The runs of a job that have never had a task.
 pub(super) fn queued(state: &State, name: &JobName) -> Vec<InstanceId> {
-    let queued =
-        state.runs_of(name).into_iter().filter(|instance| instance.task.is_none() && instance.incarnation == 1);
+    let queued = state
+        .runs_of(name)
+        .into_iter()
+        .filter(|instance| instance.task.is_none() && instance.incarnation == 1);
     queued.map(|instance| instance.id.clone()).collect()
 }
 
@@ -242,7 +244,7 @@ fn failed_attempt(task: &Task, message: String) -> FailedAttempt {
 }
 
 fn exit_message(task: &Task, status: &TaskStatus) -> String {
-    let last_line = status.last_words.trim().lines().last().unwrap_or_default();
+    let last_line = status.last_output.trim().lines().last().unwrap_or_default();
     match last_line.is_empty() {
         true => task.message.clone(),
         false => format!("{}: {last_line}", task.message),
@@ -314,9 +316,9 @@ fn finish(
         exit_code,
         message,
         reason: reason.filter(|_| state.level >= level::EXIT_REASONS),
-        last: task
-            .map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone()))
-            .or_else(|| run.failed.clone().map(|attempt| (attempt.task_id, attempt.agent_id, attempt.host))),
+        last: task.map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone())).or_else(
+            || run.failed.clone().map(|attempt| (attempt.task_id, attempt.agent_id, attempt.host)),
+        ),
     };
     let name = run.job.clone();
     instances::remove(state, id, &mut events);

@@ -18,7 +18,9 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
     let needed = match policy(app).0 {
         // Start an instance so that a broken version fails now instead of at the next request.
-        policy if record.sleeps && app.instances == 0 => policy.map_or(1, |autoscale| autoscale.min.max(1)),
+        policy if record.scaled_to_zero && app.instances == 0 => {
+            policy.map_or(1, |autoscale| autoscale.min.max(1))
+        }
         Some(policy) if goes_back => record.app.instances.min(policy.max),
         _ => return,
     };
@@ -30,7 +32,7 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
 /// Stops requests from waking an app that has scaled to zero.
 pub(super) fn stay_stopped(state: &mut State, app_id: &AppId) {
     if let Some(record) = state.apps.get_mut(app_id) {
-        record.sleeps = false;
+        record.scaled_to_zero = false;
     }
 }
 
@@ -54,8 +56,8 @@ pub(super) fn scale(
     if let Some(record) = state.apps.get_mut(app_id) {
         let entry = AuditEntry::Scaled { before, instances, reason: reason.to_string() };
         let (at, from) = (record.app.version, String::new());
-        audit::add(&mut record.notes, AuditRecord { at, user: None, from, deed: entry });
-        record.sleeps = instances == 0;
+        audit::add(&mut record.notes, AuditRecord { at, user: None, from, entry });
+        record.scaled_to_zero = instances == 0;
     }
     let (app_id, reason) = (app_id.clone(), reason.to_string());
     events.push(Event::AppScaled { app_id, before, instances, reason });

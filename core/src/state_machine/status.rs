@@ -155,7 +155,12 @@ fn handle_exit(
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version are delayed.
-fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, is_stable_version: bool) {
+fn delay_launch(
+    state: &mut State,
+    app_id: &AppId,
+    strategy: &BackoffStrategy,
+    is_stable_version: bool,
+) {
     let now = state.now;
     let delay = match is_stable_version {
         true => state.rollout_mut(app_id).map(|rollout| &mut rollout.stable_delay),
@@ -191,14 +196,14 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         started_at: task.started_at,
         at: now,
         restarts: task.restarts,
-        last_words: status.last_words.clone(),
+        last_output: status.last_output.clone(),
         reason: if unhealthy { Some(ExitReason::HealthCheckFailed) } else { status.reason }
             .filter(|_| state.level >= level::EXIT_REASONS),
     };
     let should_run = instance.goal == Goal::Running;
     let record = match state.apps.get_mut(&instance.app_id) {
         Some(record) => Some(record),
-        None => state.leaving.get_mut(&instance.app_id),
+        None => state.terminating.get_mut(&instance.app_id),
     };
     let Some(record) = record else { return };
     if history && should_run {

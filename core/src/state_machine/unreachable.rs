@@ -15,17 +15,17 @@ pub(super) fn set_reachable(
         state.agents.get_mut(agent_id).ok_or_else(|| Rejection::AgentUnknown(agent_id.clone()))?;
     // In state written by older versions, an agent may be unreachable without a recorded start
     // time.
-    let counted = state.away.contains_key(agent_id);
+    let counted = state.unreachable_since.contains_key(agent_id);
     if agent.reachable == reachable && counted != reachable {
         return Ok(Vec::new());
     }
     agent.reachable = reachable;
     let mut events = vec![Event::AgentReachable { agent_id: agent_id.clone(), reachable }];
     if reachable {
-        state.away.remove(agent_id);
+        state.unreachable_since.remove(agent_id);
         drain::arrive(state, agent_id);
     } else {
-        state.away.insert(agent_id.clone(), state.now);
+        state.unreachable_since.insert(agent_id.clone(), state.now);
         state.arrived.remove(agent_id);
     }
     for id in state.ids_on(agent_id) {

@@ -25,7 +25,7 @@ pub(super) fn change(
         UserChange::Put { .. } if full && !state.users.contains_key(name) => {
             return Err(Rejection::UsersFull { max: USERS_MAX });
         }
-        UserChange::Put { password, rights: permissions } => {
+        UserChange::Put { password, permissions } => {
             let new = || User { created_at: now, ..User::default() };
             let user = state.users.entry(name.to_string()).or_insert_with(new);
             if let Some(password) = password {
@@ -33,7 +33,7 @@ pub(super) fn change(
                 user.tokens.retain(|name, token| !(has_logins && is_login(name, token)));
             }
             if let Some(permissions) = permissions {
-                user.rights.clone_from(permissions);
+                user.permissions.clone_from(permissions);
             }
             user
         }
@@ -77,9 +77,10 @@ mod tests {
         let token = |expires_at| UserToken { sha256: "ab".into(), created_at: Time(1), expires_at };
         let put = |password: Option<&str>| UserChange::Put {
             password: password.map(str::to_string),
-            rights: Some([(GroupId::root(), Role::View)].into()),
+            permissions: Some([(GroupId::root(), Role::View)].into()),
         };
-        let add = |name: &str, expiry| UserChange::PutToken { name: name.into(), token: token(expiry) };
+        let add =
+            |name: &str, expiry| UserChange::PutToken { name: name.into(), token: token(expiry) };
         assert_eq!(act("joe", add("ci", None)), Err(Rejection::UserUnknown("joe".into())));
         assert_eq!(act("joe", put(Some("hash"))), Ok(()));
         assert_eq!(act("joe", put(None)), Ok(()));

@@ -27,7 +27,7 @@ pub(super) fn spec(app: &App, pod: &Pod, reserved: &[LocalVolume], task: &Task) 
         kill_grace_ms: grace.unwrap_or(KILL_GRACE_DEFAULT_MS),
         host_ports: task.ports.clone(),
         pod: containers,
-        alone: disconnect_policy(app),
+        disconnect: disconnect_policy(app),
         ..blank()
     }
 }
@@ -60,7 +60,7 @@ fn blank() -> TaskSpec {
         local_volumes: Vec::new(),
         pod: Vec::new(),
         secrets: Vec::new(),
-        alone: <_>::default(),
+        disconnect: <_>::default(),
         devices: Vec::new(),
         check_ports: Vec::new(),
         probe_early: false,

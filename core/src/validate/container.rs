@@ -77,7 +77,8 @@ pub(super) fn new_options(old: Option<&App>, new: &App, found: &mut Violations) 
         docker.map(|docker| docker.parameters.clone()).unwrap_or_default()
     };
     let existing = old.map(options).unwrap_or_default();
-    for (i, option) in options(new).iter().enumerate().filter(|(_, option)| !existing.contains(option))
+    for (i, option) in
+        options(new).iter().enumerate().filter(|(_, option)| !existing.contains(option))
     {
         if let Err(error) = docker::validate_ignored_option(option) {
             found.add(format!("/container/docker/parameters({i})"), error.to_string());

@@ -12,7 +12,9 @@ const TOTAL_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(super) fn check(old: Option<&App>, new: &App, found: &mut Violations) {
     // Existing violations are tolerated, so that a stored app can still be scaled or stopped.
     let existing = old.map(violations).unwrap_or_default();
-    for (path, message) in violations(new).into_iter().filter(|violation| !existing.contains(violation)) {
+    for (path, message) in
+        violations(new).into_iter().filter(|violation| !existing.contains(violation))
+    {
         found.add(path, message);
     }
 }

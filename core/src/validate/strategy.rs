@@ -83,7 +83,8 @@ pub(super) fn change(old: &App, new: &App, found: &mut Violations) {
     }
     if let (Some(old), Some(new)) = (&old.pod, &new.pod) {
         let persistent = |pod: &Pod| -> Vec<PodVolume> {
-            let is_persistent = |v: &&PodVolume| matches!(v.source, VolumeSource::Persistent { .. });
+            let is_persistent =
+                |v: &&PodVolume| matches!(v.source, VolumeSource::Persistent { .. });
             pod.volumes.iter().filter(is_persistent).cloned().collect()
         };
         let same = persistent(old) == persistent(new);

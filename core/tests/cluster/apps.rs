@@ -230,11 +230,11 @@ fn a_removed_app_is_gone_at_once_and_its_tasks_stop() {
     assert_eq!(bench.instances("/a").len(), 3);
     bench.finish();
     assert_eq!(bench.instances("/a").len(), 1);
-    assert!(bench.state.leaving.is_empty());
+    assert!(bench.state.terminating.is_empty());
 
     bench.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
     bench.finish();
-    assert!(bench.state.instances.is_empty() && bench.state.leaving.is_empty());
+    assert!(bench.state.instances.is_empty() && bench.state.terminating.is_empty());
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn a_cancelled_removal_still_leaves_nothing() {
     let remove = bench.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
     bench.must(Command::CancelDeployment { id: remove });
     bench.finish();
-    assert!(bench.state.instances.is_empty() && bench.state.leaving.is_empty());
+    assert!(bench.state.instances.is_empty() && bench.state.terminating.is_empty());
 }
 
 #[test]

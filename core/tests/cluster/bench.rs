@@ -33,7 +33,7 @@ pub struct Bench {
     pub entries: Vec<Entry>,
     pub events: Vec<Event>,
     /// Whether the deployer rebalances tasks.
-    pub evens: bool,
+    pub rebalances: bool,
     /// The plugged-in devices of each agent.
     pub devices: BTreeMap<AgentId, Vec<OfferedDevice>>,
 }
@@ -169,7 +169,7 @@ impl Bench {
             clock: 1_000_000,
             entries: Vec::new(),
             events: Vec::new(),
-            evens: false,
+            rebalances: false,
             devices: BTreeMap::new(),
         }
     }
@@ -270,7 +270,7 @@ impl Bench {
         ));
         commands.extend(deploy::expired(&self.state, now));
         commands.extend(deploy::end_rebalance(&self.state, now));
-        if self.evens {
+        if self.rebalances {
             commands.extend(deploy::rebalance(&self.state, now));
         }
         commands.extend(deploy::reconcile(&self.state, &mut self.ids));
@@ -322,8 +322,8 @@ impl Bench {
                     vitals: <_>::default(),
                     own_ports: vec![],
                     occupied_ports: vec![],
-                    forbids: <_>::default(),
-                    knows_jobs: true,
+                    denied: <_>::default(),
+                    supports_jobs: true,
                 };
                 offer.mark_devices(&allocated, true);
                 offer
@@ -378,7 +378,7 @@ impl Bench {
             containers: Vec::new(),
             size: Some(SizeReport { version: instance.assigned_version(), refused: refusal }),
             restarts: 0,
-            last_words: String::new(),
+            last_output: String::new(),
             reason: None,
         };
         self.must(Command::RecordStatus { statuses: vec![status] });

@@ -15,7 +15,7 @@ const STICK: &str = "usb:10c4:ea60";
 
 fn device(key: &str, ids: &[&str], shared: bool) -> OfferedDevice {
     let ids = ids.iter().map(|id| id.to_string()).collect();
-    OfferedDevice { key: key.into(), ids, shared, taken: false }
+    OfferedDevice { key: key.into(), ids, shared, in_use: false }
 }
 
 fn with_devices(id: &str, instances: u32, devices: &str) -> App {
@@ -43,7 +43,7 @@ fn an_app_follows_its_usb_device() {
     bench.create(with_devices("/zigbee", 1, "usb:10C4:EA60=/dev/zigbee"));
     bench.settle();
     let refusals = bench.place().refused;
-    let nowhere = Reason::DeviceMissing { id: STICK.into(), taken: false };
+    let nowhere = Reason::DeviceMissing { id: STICK.into(), in_use: false };
     assert_eq!(refusals[0].per_agent.len(), 2);
     assert!(refusals[0].per_agent.iter().all(|(_, why)| *why == [nowhere.clone()]), "{refusals:?}");
 
@@ -81,7 +81,7 @@ fn exclusive_devices_have_one_task_and_shared_devices_many() {
     bench.create(with_devices("/two", 1, "serial:A1"));
     bench.settle();
     let refusals = bench.place().refused;
-    let in_use = Reason::DeviceMissing { id: "serial:A1".into(), taken: true };
+    let in_use = Reason::DeviceMissing { id: "serial:A1".into(), in_use: true };
     assert_eq!(refusals[0].per_agent[0].1, std::slice::from_ref(&in_use));
     let prediction = forecast(&bench.state, bench.offers(), &bench.stored("/two").app);
     assert_eq!(prediction.blockers[0].1, [in_use]);
@@ -140,7 +140,7 @@ fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {
         let device = |(at, (ids, shared, in_use)): (usize, (BTreeSet<u8>, bool, bool))| {
             let ids = ids.into_iter().map(|id| format!("i2c:{id}")).collect();
             // An agent never marks shared devices as taken.
-            OfferedDevice { key: format!("d{at}"), ids, shared, taken: in_use && !shared }
+            OfferedDevice { key: format!("d{at}"), ids, shared, in_use: in_use && !shared }
         };
         devices.into_iter().enumerate().map(device).collect()
     })
@@ -186,7 +186,7 @@ proptest! {
         }).collect();
         let placement = place(&offers, &demands, &Policy::default());
         let mut free: BTreeMap<AgentId, Vec<OfferedDevice>> = offers.iter().map(|offer| {
-            let free = offer.devices.iter().filter(|d| !d.taken).cloned().collect();
+            let free = offer.devices.iter().filter(|d| !d.in_use).cloned().collect();
             (offer.agent_id.clone(), free)
         }).collect();
         for demand in &demands {

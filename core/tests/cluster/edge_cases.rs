@@ -100,7 +100,7 @@ fn force_cancels_and_restores_nothing() {
     let cancelled =
         |e: &&&Event| matches!(e, Event::DeploymentCancelled { id, .. } if *id == second);
     assert_eq!(events.iter().filter(cancelled).count(), 1);
-    assert!(!events.iter().any(|e| matches!(e, Event::DeploymentUndone { .. })));
+    assert!(!events.iter().any(|e| matches!(e, Event::DeploymentRolledBack { .. })));
     assert_eq!(bench.stored("/a").app.cmd.as_deref(), Some("three"));
     bench.finish();
     assert!(bench.instances("/a").iter().all(|i| bench.state.is_current(i)));
@@ -179,8 +179,11 @@ fn place(bench: &mut Bench) {
         let instance = &before.instances[&decision.instance_id];
         let app = before.app_of(instance).expect("its definition");
         let instance_config = config(instance);
-        let alike: Vec<TaskPlace> =
-            placed.iter().filter(|(c, _, _)| *c == instance_config).map(|(_, _, p)| p.clone()).collect();
+        let alike: Vec<TaskPlace> = placed
+            .iter()
+            .filter(|(c, _, _)| *c == instance_config)
+            .map(|(_, _, p)| p.clone())
+            .collect();
         let placement = spot(&decision.agent_id);
         for rule in &app.constraints {
             assert!(holds(rule, &placement, &alike), "{rule:?} at {placement:?} beside {alike:?}");

@@ -78,7 +78,8 @@ fn group_changes_are_rejected_atomically() {
         .expect("created");
     bench.finish();
     let before = bench.state.clone();
-    let conflict = |app: &str, group: &str| Rejection::PathTaken(AppId::new(app), AppId::new(group));
+    let conflict =
+        |app: &str, group: &str| Rejection::PathTaken(AppId::new(app), AppId::new(group));
     let rows: Vec<(Vec<GroupChange>, Vec<AppChange>, Rejection)> = vec![
         (vec![create("/g")], vec![], Rejection::GroupExists(gid("/g"))),
         (vec![create("/")], vec![], Rejection::GroupExists(gid("/"))),
@@ -251,7 +252,8 @@ fn large_changes_shorten_group_history() {
         change(&mut bench, vec![], scaled).expect("scaled");
     }
     let definition_count = |c: &GroupChangeRecord| c.apps.values().flatten().count();
-    let definition_count: Vec<usize> = bench.state.group_history.iter().map(definition_count).collect();
+    let definition_count: Vec<usize> =
+        bench.state.group_history.iter().map(definition_count).collect();
     assert_eq!(definition_count, [1000; 4]);
     assert!(definition_count.iter().sum::<usize>() <= GROUP_HISTORY_APPS_MAX as usize);
 }

@@ -84,7 +84,7 @@ struct Definition {
     ports: Vec<u16>,
     fixed: bool,
     cmd: u8,
-    trial: u8,
+    rollout: u8,
     /// MiB; 0 = none.
     volume: u64,
 }
@@ -100,7 +100,7 @@ fn definition() -> impl Strategy<Value = Definition> {
             ports,
             fixed,
             cmd,
-            trial: rollout,
+            rollout,
             volume,
         },
     )
@@ -161,7 +161,7 @@ fn build(name: usize, d: &Definition) -> App {
         (LABEL_BLUE_GREEN, "true"),
     ];
     // Half of all apps have no such label.
-    let selected = label.get(usize::from(d.trial)).into_iter();
+    let selected = label.get(usize::from(d.rollout)).into_iter();
     app.labels = selected.map(|(label, value)| (label.to_string(), value.to_string())).collect();
     app.port_definitions = d
         .ports
@@ -216,7 +216,8 @@ fn commands(bench: &mut Bench, step: &Step) -> Vec<Command> {
         Step::Wipe(n) => Command::Wipe { ids: vec![instance(*n)] },
         Step::Removed(n) => {
             let agent_id = AgentId::new(AGENTS[*n]);
-            let ids = state.given_up.get(&agent_id).into_iter().flat_map(|v| v.keys().cloned());
+            let ids =
+                state.released_volumes.get(&agent_id).into_iter().flat_map(|v| v.keys().cloned());
             Command::ForgetVolumes { ids: ids.collect(), agent_id }
         }
         Step::Assign(placed) => {
@@ -301,7 +302,7 @@ fn status(state: &State, n: usize, to: u8, healthy: Option<bool>, skip: u32) -> 
         probes: None,
         containers: Vec::new(),
         restarts: 0,
-        last_words: String::new(),
+        last_output: String::new(),
         reason: None,
         size: task.and_then(|t| t.resizing()).map(|resize| SizeReport {
             version: resize.version,
@@ -343,7 +344,7 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
         let task = state.instances.get(id).and_then(|i| i.task.as_ref());
         prop_assert!(task.is_some_and(|task| state.is_unreachable(task)), "{} is reachable", id);
     }
-    for id in state.leaving.keys() {
+    for id in state.terminating.keys() {
         prop_assert!(!state.apps.contains_key(id));
         prop_assert!(state.instances_of(id).next().is_some());
     }
@@ -379,9 +380,10 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
 
 /// Check that instances run where their volumes are, and that no volume belongs to two instances.
 fn check_reservations(state: &State) -> Result<(), TestCaseError> {
-    let mut volumes: BTreeSet<&VolumeId> = state.given_up.values().flat_map(|v| v.keys()).collect();
-    prop_assert!(state.given_up.values().all(|volumes| !volumes.is_empty()));
-    for (id, retained) in &state.kept {
+    let mut volumes: BTreeSet<&VolumeId> =
+        state.released_volumes.values().flat_map(|v| v.keys()).collect();
+    prop_assert!(state.released_volumes.values().all(|volumes| !volumes.is_empty()));
+    for (id, retained) in &state.retained_data {
         prop_assert!(!state.instances.contains_key(id), "{} is both retained and active", id);
         for volume in &retained.reservation.volumes {
             prop_assert!(volumes.insert(&volume.id), "{} is retained twice", volume.id);
@@ -405,7 +407,8 @@ fn check_reservations(state: &State) -> Result<(), TestCaseError> {
 /// The reservation of each instance.
 fn reservations(state: &State) -> BTreeMap<InstanceId, Reservation> {
     let active = |i: &Instance| Some((i.id.clone(), i.reservation.clone()?));
-    let retained = state.kept.iter().map(|(id, retained)| (id.clone(), retained.reservation.clone()));
+    let retained =
+        state.retained_data.iter().map(|(id, retained)| (id.clone(), retained.reservation.clone()));
     state.instances.values().filter_map(active).chain(retained).collect()
 }
 
@@ -423,11 +426,11 @@ fn check_no_volume_is_lost(
             continue;
         }
         prop_assert!(!after.instances.contains_key(&id), "{} lost its volumes", id);
-        let released = &after.given_up[&reservation.agent_id];
+        let released = &after.released_volumes[&reservation.agent_id];
         prop_assert!(reservation.volumes.iter().all(|v| released.contains_key(&v.id)));
     }
-    for (agent, volumes) in &before.given_up {
-        let left = after.given_up.get(agent);
+    for (agent, volumes) in &before.released_volumes {
+        let left = after.released_volumes.get(agent);
         let deleted = volumes.keys().filter(|id| left.is_none_or(|left| !left.contains_key(*id)));
         removed.extend(deleted.cloned());
     }
@@ -505,7 +508,7 @@ proptest! {
             bench.must(Command::Undrain { agent_id });
         }
         converge(&mut bench)?;
-        prop_assert!(bench.state.leaving.is_empty());
+        prop_assert!(bench.state.terminating.is_empty());
         for (id, record) in &bench.state.apps {
             let count = bench.state.instances_of(id).filter(|i| !i.is_parked()).count();
             // An app with fixed ports can have only two instances on two nodes.

@@ -35,7 +35,10 @@ fn agents_must_be_admitted_and_known() {
     );
     let set_reachable =
         |id: &str, reachable| Command::SetReachable { agent_id: AgentId::new(id), reachable };
-    assert_eq!(bench.apply(set_reachable("n2", false)), Err(Rejection::AgentUnknown(AgentId::new("n2"))));
+    assert_eq!(
+        bench.apply(set_reachable("n2", false)),
+        Err(Rejection::AgentUnknown(AgentId::new("n2")))
+    );
     assert_eq!(bench.must(set_reachable("n1", true)), []);
     assert_eq!(bench.must(set_reachable("n1", false)).len(), 1);
     bench.must(Command::RegisterAgent { agent: agent("n1", 1000, 1024) });
@@ -46,7 +49,7 @@ fn agents_must_be_admitted_and_known() {
 fn a_cluster_is_bootstrapped_once() {
     let mut bench = Bench::empty();
     let rotate = Command::RotateToken { join_secret_sha256: "new".into(), sealed: None };
-    assert_eq!(bench.apply(rotate.clone()), Err(Rejection::NotFounded));
+    assert_eq!(bench.apply(rotate.clone()), Err(Rejection::NotBootstrapped));
     let bootstrap_node = Node {
         id: NodeId::new("n1"),
         name: "n1".into(),
@@ -58,15 +61,15 @@ fn a_cluster_is_bootstrapped_once() {
         id: "c".into(),
         ca_certificate: vec![],
         join_secret_sha256: "old".into(),
-        founded_at: Time(1),
-        authority: None,
+        created_at: Time(1),
+        ca_key: None,
         join_token: None,
         previous: vec![],
         rotation_due: false,
     };
-    let found = Command::Found { cluster, founder: bootstrap_node };
+    let found = Command::Bootstrap { cluster, bootstrap_node };
     bench.must(found.clone());
-    assert_eq!(bench.apply(found), Err(Rejection::AlreadyFounded));
+    assert_eq!(bench.apply(found), Err(Rejection::AlreadyBootstrapped));
     bench.must(rotate);
     let digest = bench.state.cluster.as_ref().map(|c| c.join_secret_sha256.as_str());
     assert_eq!(digest, Some("new"));
@@ -101,13 +104,14 @@ fn an_assignment_is_checked_again() {
     assert_eq!(assign(0, "n1", &[31_001]), Some(RefusedAssignment::AlreadyPlaced));
     assert_eq!(assign(1, "n1", &[31_000]), Some(RefusedAssignment::PortTaken));
     assert_eq!(assign(1, "n1", &[31_001]), None);
-    assert_eq!(assign(2, "n1", &[31_002]), Some(RefusedAssignment::NotEnough));
+    assert_eq!(assign(2, "n1", &[31_002]), Some(RefusedAssignment::InsufficientResources));
     let set_unreachable = Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false };
     bench.must(set_unreachable);
     let missing = InstanceId::new("gone");
-    for (id, reason) in
-        [(&missing, RefusedAssignment::InstanceGone), (&ids[2], RefusedAssignment::AgentUnreachable)]
-    {
+    for (id, reason) in [
+        (&missing, RefusedAssignment::InstanceGone),
+        (&ids[2], RefusedAssignment::AgentUnreachable),
+    ] {
         let placed = InstancePlacement {
             instance_id: id.clone(),
             agent_id: AgentId::new("n1"),
@@ -136,7 +140,7 @@ fn one_command_cannot_assign_the_same_resources_twice() {
         .collect();
     let events = bench.must(Command::Assign { assignments });
     assert!(matches!(events[0], Event::TaskAssigned { .. }));
-    assert_eq!(refusal(&events), Some(RefusedAssignment::NotEnough));
+    assert_eq!(refusal(&events), Some(RefusedAssignment::InsufficientResources));
 }
 
 #[test]
@@ -156,7 +160,7 @@ fn a_status_is_applied_once_and_never_goes_back() {
         containers: Vec::new(),
         size: None,
         restarts: 0,
-        last_words: String::new(),
+        last_output: String::new(),
         reason: None,
     };
     let mut report = |s: TaskStatus| {
@@ -318,7 +322,10 @@ fn instances_are_never_added_beyond_the_count() {
     let add = |ids| Command::AddInstances { app_id: AppId::new("/a"), ids };
     assert_eq!(bench.must(add(ids(&["x", "y"]))), []);
     let duplicate = bench.instances("/a")[0].id.clone();
-    assert_eq!(bench.apply(add(vec![duplicate.clone()])), Err(Rejection::InstanceExists(duplicate)));
+    assert_eq!(
+        bench.apply(add(vec![duplicate.clone()])),
+        Err(Rejection::InstanceExists(duplicate))
+    );
     let twice = bench.apply(add(ids(&["x", "x"])));
     assert_eq!(twice, Err(Rejection::InstanceExists(id("x"))));
     // Instances are found by the path in their ids, so the ids of `/a` cannot contain `/a/b` or no

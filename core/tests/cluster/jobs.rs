@@ -170,7 +170,10 @@ fn a_failed_run_is_retried_up_to_the_limit() {
         let id = placed.decisions[0].instance_id.clone();
         let agent_id = placed.decisions[0].agent_id.clone();
         let assignments = taskenv::assignments_on(&bench.state, &agent_id);
-        assert_eq!(assignments[0].spec.alone.after_end, ExitPolicy::Retry { times: 3 - tries });
+        assert_eq!(
+            assignments[0].spec.disconnect.after_end,
+            ExitPolicy::Retry { times: 3 - tries }
+        );
         let attempt = ("CHRONOS_JOB_RUN_ATTEMPT".to_string(), (tries - 1).to_string());
         assert!(assignments[0].spec.env.contains(&attempt), "{:?}", assignments[0].spec.env);
         bench.report(&id, TaskState::Failed, None);
@@ -306,7 +309,7 @@ fn agents_without_job_support_get_no_runs() {
     put(&mut bench, hourly("a")).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
     let offers: Vec<Offer> =
-        bench.offers().into_iter().map(|offer| Offer { knows_jobs: false, ..offer }).collect();
+        bench.offers().into_iter().map(|offer| Offer { supports_jobs: false, ..offer }).collect();
     let demands = bench.state.demands(Time(bench.clock));
     let placement = bramble_core::scheduler::place(&offers, &demands, &Default::default());
     assert!(placement.decisions.is_empty());
@@ -381,7 +384,8 @@ fn each_request_gets_its_own_run() {
     (0..3).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
     for left in [3, 2, 1] {
         bench.place();
-        let with_task = bench.state.instances.values().filter(|instance| instance.task.is_some()).count();
+        let with_task =
+            bench.state.instances.values().filter(|instance| instance.task.is_some()).count();
         assert_eq!((bench.state.instances.len(), with_task), (left, 1), "one after the other");
         end_all(&mut bench, TaskState::Finished);
     }

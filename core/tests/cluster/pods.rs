@@ -39,7 +39,7 @@ fn report_of(
         containers: [("one", first), ("two", two), ("stranger", first)].map(container).into(),
         size: None,
         restarts,
-        last_words: String::new(),
+        last_output: String::new(),
         reason: None,
     };
     bench.must(Command::RecordStatus { statuses: vec![status] })

@@ -23,7 +23,7 @@ fn returned(names: &[&str], apps: &[App]) -> Bench {
     bench.finish();
     bench.clock += REBALANCE_FOR_MS;
     bench.must(Command::SetReachable { agent_id: last, reachable: true });
-    bench.evens = true;
+    bench.rebalances = true;
     bench
 }
 
@@ -168,7 +168,7 @@ fn a_move_with_an_unhealthy_replacement_is_abandoned() {
     bench.settle();
     assert_eq!(bench.instances("/a").len(), 3, "the old one stays");
     bench.clock += REBALANCE_MOVE_TIMEOUT_MS;
-    bench.evens = false;
+    bench.rebalances = false;
     bench.settle();
     bench.obey();
     assert_eq!(bench.state.instances, before);

@@ -18,12 +18,12 @@ fn volumes(bench: &Bench) -> BTreeSet<VolumeId> {
 }
 
 fn released(bench: &Bench) -> BTreeSet<VolumeId> {
-    bench.state.given_up.values().flat_map(|v| v.keys().cloned()).collect()
+    bench.state.released_volumes.values().flat_map(|v| v.keys().cloned()).collect()
 }
 
 /// Returns the retained volumes of removed apps.
 fn retained(bench: &Bench) -> BTreeSet<VolumeId> {
-    let volumes = bench.state.kept.values().flat_map(|data| &data.reservation.volumes);
+    let volumes = bench.state.retained_data.values().flat_map(|data| &data.reservation.volumes);
     volumes.map(|volume| volume.id.clone()).collect()
 }
 
@@ -106,17 +106,17 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     // Released volumes use disk space until they are deleted.
     let used = |bench: &Bench| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
     assert_eq!(used(&bench), 30 * BYTES_PER_MIB);
-    for (agent_id, volumes) in bench.state.given_up.clone() {
+    for (agent_id, volumes) in bench.state.released_volumes.clone() {
         bench.must(Command::ForgetVolumes { agent_id, ids: volumes.into_keys().collect() });
     }
-    assert_eq!((used(&bench), bench.state.given_up.len()), (10 * BYTES_PER_MIB, 0));
+    assert_eq!((used(&bench), bench.state.released_volumes.len()), (10 * BYTES_PER_MIB, 0));
 
     bench.update(resident("/db", 0, 10));
     bench.finish();
     remove(&mut bench);
     bench.finish();
     assert_eq!((retained(&bench), bench.instances("/db").len()), (fresh, 0));
-    assert!(bench.state.leaving.is_empty() && released(&bench).is_empty());
+    assert!(bench.state.terminating.is_empty() && released(&bench).is_empty());
 }
 
 #[test]
@@ -155,8 +155,9 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
 
     remove(&mut bench);
     bench.finish();
-    let since =
-        |bench: &Bench| bench.state.kept.values().map(|data| data.since.0).collect::<Vec<_>>();
+    let since = |bench: &Bench| {
+        bench.state.retained_data.values().map(|data| data.since.0).collect::<Vec<_>>()
+    };
     bench.clock = since(&bench).into_iter().min().expect("there is some") + DATA_RETENTION_MS - 1;
     bench.settle();
     assert!(retained(&bench).is_superset(&old) && released(&bench).is_disjoint(&old));
@@ -293,7 +294,7 @@ fn a_volume_is_released_by_name_unless_a_task_uses_it() {
     bench.update(resident("/db", 1, 10));
     bench.finish();
     let mut give_up = |agent: &str, id: &VolumeId| {
-        bench.apply(Command::GiveUpVolume { agent_id: AgentId::new(agent), id: id.clone() })
+        bench.apply(Command::ReleaseVolume { agent_id: AgentId::new(agent), id: id.clone() })
     };
     let stray = VolumeId::new("old#data#7");
     let unknown = Err(Rejection::AgentUnknown(AgentId::new("n9")));
@@ -305,7 +306,7 @@ fn a_volume_is_released_by_name_unless_a_task_uses_it() {
     };
     let (used, parked) = (of(&bench, Goal::Running), of(&bench, Goal::Stopped));
     let mut give_up = |id: &VolumeId| {
-        bench.apply(Command::GiveUpVolume { agent_id: AgentId::new("n1"), id: id.clone() })
+        bench.apply(Command::ReleaseVolume { agent_id: AgentId::new("n1"), id: id.clone() })
     };
     assert_eq!(give_up(&used), Err(Rejection::VolumeInUse(used.clone())));
     assert!(give_up(&parked).is_ok());

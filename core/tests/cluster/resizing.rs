@@ -49,7 +49,7 @@ fn report_resizes(bench: &mut Bench, refusal: Option<&str>) {
             probes: None,
             containers: Vec::new(),
             restarts: 0,
-            last_words: String::new(),
+            last_output: String::new(),
             reason: None,
             size: Some(SizeReport {
                 version: instance.assigned_version(),
@@ -73,7 +73,10 @@ fn running_tasks_keep_their_ids_and_get_the_new_size() {
     assert_eq!((ids(&bench), used_mib(&bench, "n1")), (before.clone(), 64));
     let version = bench.stored("/a").app.version;
     for assignment in taskenv::assignments_on(&bench.state, &AgentId::new("n1")) {
-        assert_eq!((assignment.app_version, assignment.spec.mem_limit_bytes), (version, Some(64 * MIB)));
+        assert_eq!(
+            (assignment.app_version, assignment.spec.mem_limit_bytes),
+            (version, Some(64 * MIB))
+        );
         assert_eq!(assignment.spec.resources.mem_bytes, 32 * MIB);
     }
     assert_eq!(bench.state.deployments.len(), 1);
@@ -216,7 +219,7 @@ fn a_later_resize_overrides_one_in_progress() {
         containers: Vec::new(),
         size: Some(late),
         restarts: 0,
-        last_words: String::new(),
+        last_output: String::new(),
         reason: None,
     };
     bench.must(Command::RecordStatus { statuses: vec![status] });

@@ -188,8 +188,9 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
             assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
             let id = AppId::new("/a");
             let desired = after.apps[&id].app.instances;
-            let fresh =
-                after.staged_rollout(&id).map_or(desired, |staged| staged.desired_new_instances(desired));
+            let fresh = after
+                .staged_rollout(&id)
+                .map_or(desired, |staged| staged.desired_new_instances(desired));
             assert!(running(after, true) <= fresh as usize, "at most {fresh} new ones");
         }
         Command::AddStable { ids, .. } => {

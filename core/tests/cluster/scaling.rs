@@ -47,7 +47,7 @@ fn only_the_observed_version_is_scaled() {
     scale(&mut bench, scaled, 4).expect("it is scaled");
     bench.finish();
     assert_eq!(bench.instances("/a").len(), 4);
-    let deeds = bench.stored("/a").notes.iter().map(|note| note.deed.clone());
+    let deeds = bench.stored("/a").notes.iter().map(|note| note.entry.clone());
     let scaled_entry =
         |before, instances| AuditEntry::Scaled { before, instances, reason: "a reason".into() };
     assert_eq!(deeds.collect::<Vec<_>>(), [scaled_entry(1, 3), scaled_entry(3, 4)]);
@@ -111,7 +111,7 @@ fn changing_autoscale_labels_does_not_restart_tasks() {
 #[test]
 fn an_app_stays_scaled_to_zero_until_a_request_or_a_user_intervenes() {
     let mut bench = started();
-    let sleeps = |bench: &Bench| bench.stored("/a").sleeps;
+    let sleeps = |bench: &Bench| bench.stored("/a").scaled_to_zero;
     let (version, _) = present(&bench);
     scale(&mut bench, version, 0).expect("nobody is in the way");
     bench.finish();
@@ -158,7 +158,9 @@ fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
         bench.obey();
     }
     let commands = |bench: &Bench| {
-        let of = |instance: &Instance| bench.stored("/a").at_version(instance.version).unwrap().cmd.clone();
+        let of = |instance: &Instance| {
+            bench.stored("/a").at_version(instance.version).unwrap().cmd.clone()
+        };
         let mut all: Vec<_> = bench.instances("/a").into_iter().map(of).collect();
         all.sort();
         all

@@ -27,8 +27,8 @@ fn offer() -> impl Strategy<Value = Offer> {
             vitals: <_>::default(),
             own_ports: vec![],
             occupied_ports: vec![],
-            forbids: <_>::default(),
-            knows_jobs: true,
+            denied: <_>::default(),
+            supports_jobs: true,
         }
     })
 }
@@ -88,7 +88,9 @@ fn value<'a>(field: &str, place: &'a TaskPlace) -> Option<&'a String> {
 
 /// Reference implementation of constraints (Marathon's contract, section 7) that counts in lists.
 pub fn holds(rule: &Constraint, candidate: &TaskPlace, placed: &[TaskPlace]) -> bool {
-    let Some(mine) = value(&rule.field, candidate) else { return rule.operator == Operator::Unlike };
+    let Some(mine) = value(&rule.field, candidate) else {
+        return rule.operator == Operator::Unlike;
+    };
     let all: Vec<&String> = placed.iter().filter_map(|p| value(&rule.field, p)).collect();
     let same = all.iter().filter(|v| **v == mine).count();
     let operand = rule.value.as_deref();

@@ -15,7 +15,7 @@ fn sealed() -> Sealed {
 fn bench() -> Bench {
     let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
     let node_id = NodeId::new("n1");
-    bench.must(Command::KeepDataKey { id: "k".into(), node_id, copy: sealed() });
+    bench.must(Command::StoreDataKey { id: "k".into(), node_id, copy: sealed() });
     let mut web = app("/web", 1);
     web.secrets.insert("db".into(), "/db".into());
     web.secrets.insert("key".into(), "tls/key".into());

@@ -17,7 +17,7 @@ fn the_app_that_had_a_service_port_first_keeps_it() {
     let mut bench = Bench::with(vec![agent("n1", 8000, 4096)]);
     let holder = |bench: &Bench, name: &str| -> BTreeMap<u16, String> {
         let ports = ports_of(&bench.state, &AppId::new(name));
-        ports[0].taken.iter().map(|(port, app)| (*port, app.0.clone())).collect()
+        ports[0].conflicts.iter().map(|(port, app)| (*port, app.0.clone())).collect()
     };
     let lost = |port: u16, to: &str| BTreeMap::from([(port, to.to_string())]);
     bench.create(with_port("/a", 80, &[]));

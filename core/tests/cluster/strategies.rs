@@ -158,7 +158,7 @@ fn withdrawing_does_not_touch_the_old_tasks() {
         let started = bench.events.len();
         withdraw(&mut bench);
         let undone = bench.events[started..].iter().find_map(|event| match event {
-            Event::DeploymentUndone { reason, .. } => Some(reason.clone()),
+            Event::DeploymentRolledBack { reason, .. } => Some(reason.clone()),
             _ => None,
         });
         assert_eq!(undone, Some(RollbackReason::Withdrawn));
@@ -232,9 +232,12 @@ fn a_version_that_never_becomes_healthy_is_rolled_back() {
             "The new version of /a was not healthy within 60 s",
             "what users read"
         );
-        assert_eq!(back.undoes, Some(RollbackOf { id: failed.clone(), reason: reason.clone() }));
+        assert_eq!(
+            back.rollback_of,
+            Some(RollbackOf { id: failed.clone(), reason: reason.clone() })
+        );
         let emitted = bench.events.iter().any(|event| {
-            matches!(event, Event::DeploymentUndone { id, reason: r, .. }
+            matches!(event, Event::DeploymentRolledBack { id, reason: r, .. }
                 if *id == failed && *r == reason)
         });
         assert!(emitted, "the rollback emits an event");

@@ -118,7 +118,7 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
         assert_eq!(bench.state.inactive.len(), 1);
         let events = bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 1000) });
         assert!(matches!(events.last(), Some(Event::TaskReachable { reachable: true, .. })));
-        assert!(bench.state.inactive.is_empty() && bench.state.away.is_empty());
+        assert!(bench.state.inactive.is_empty() && bench.state.unreachable_since.is_empty());
         run(&mut bench);
         // Three instances were running: the replacement is the youngest, one of the first two is
         // the oldest.

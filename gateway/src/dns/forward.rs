@@ -57,8 +57,10 @@ impl Forwarder {
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
             return multicast(query, request).await;
         }
-        let own_addresses = self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let servers = self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own_addresses);
+        let own_addresses =
+            self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let servers =
+            self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own_addresses);
         let mut poor = None;
         for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
             let exchange = async {
@@ -219,7 +221,9 @@ fn multicast_interfaces() -> Vec<Ipv4Addr> {
     let all = all.filter(|interface| {
         interface.flags.contains(usable) && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK)
     });
-    let all = all.filter(|interface| !containers.iter().any(|name| interface.interface_name.starts_with(name)));
+    let all = all.filter(|interface| {
+        !containers.iter().any(|name| interface.interface_name.starts_with(name))
+    });
     let first = all.filter_map(|interface| {
         let ip = interface.address?.as_sockaddr_in()?.ip();
         seen.insert(interface.interface_name).then_some(ip)

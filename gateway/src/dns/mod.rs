@@ -149,7 +149,7 @@ fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Returns `Some(true)` if the client may resolve any name, `Some(false)` if it may resolve only
 /// cluster names, and `None` if it is not served at all.
 fn allows_recursion(at: DnsListener, client: IpAddr) -> Option<bool> {
-    let DnsClients::Near(bits) = at.clients else { return Some(false) };
+    let DnsClients::Subnet(bits) = at.clients else { return Some(false) };
     let network = Cidr::new(at.ip, bits.min(32)).filter(|network| network.is_ipv4())?;
     network.contains(client).then_some(true)
 }
@@ -225,7 +225,8 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let context = QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
+    let context =
+        QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
     let response = runtime.block_on(Dns::default().respond(bytes, context));
     assert!(response.is_none_or(|response| response.len() <= QUERY_BYTES_MAX));
 }

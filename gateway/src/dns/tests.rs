@@ -115,15 +115,15 @@ async fn invalid_queries_get_an_error_or_no_response() {
 #[test]
 fn external_names_are_not_resolved_for_other_hosts() {
     let at = |ip: [u8; 4], clients| DnsListener { ip: ip.into(), clients };
-    let bridge = at([10, 228, 0, 1], DnsClients::Near(22));
+    let bridge = at([10, 228, 0, 1], DnsClients::Subnet(22));
     let rows = [
         (bridge, "10.228.3.9", Some(true)),
         (bridge, "10.228.4.1", None),
         (bridge, "192.168.1.5", None),
         (bridge, "fd00::1", None),
-        (at([127, 0, 0, 1], DnsClients::Near(8)), "127.0.0.1", Some(true)),
+        (at([127, 0, 0, 1], DnsClients::Subnet(8)), "127.0.0.1", Some(true)),
         (at([192, 168, 1, 10], DnsClients::Anyone), "192.168.1.5", Some(false)),
-        (at([10, 0, 0, 1], DnsClients::Near(0)), "192.168.1.5", Some(true)),
+        (at([10, 0, 0, 1], DnsClients::Subnet(0)), "192.168.1.5", Some(true)),
     ];
     for (at, client, want) in rows {
         assert_eq!(allows_recursion(at, client.parse().expect("an address")), want, "{client}");

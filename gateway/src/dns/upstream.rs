@@ -72,7 +72,8 @@ mod tests {
         let text = "# by hand\nsearch lan\nnameserver 127.0.0.1\n nameserver fd00::1 # two\n\
             nameserver x\nnameserver fe80::1%lo\n";
         fs::write(&file, text).expect("it is written");
-        let own_addresses = ["127.0.0.1", "fd00::1", "fe80::1"].map(|ip| ip.parse().expect("an address"));
+        let own_addresses =
+            ["127.0.0.1", "fd00::1", "fe80::1"].map(|ip| ip.parse().expect("an address"));
         let mut servers = |own_addresses: &[IpAddr]| -> Vec<String> {
             upstream.servers(own_addresses).iter().map(ToString::to_string).collect()
         };

@@ -27,11 +27,7 @@ pub(super) fn empty_response(request: &Message) -> Message {
 }
 
 /// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
-pub(super) fn authoritative_response(
-    names: &DnsRecords,
-    request: &Message,
-    at: IpAddr,
-) -> Message {
+pub(super) fn authoritative_response(names: &DnsRecords, request: &Message, at: IpAddr) -> Message {
     let mut response = empty_response(request);
     response.metadata.authoritative = true;
     let Some(query) = request.queries.first() else { return response };
@@ -67,7 +63,8 @@ pub(super) fn authoritative_response(
 }
 
 fn address_records(query: &Query, addresses: Vec<IpAddr>) -> Vec<Record> {
-    let matches_type = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type());
+    let matches_type =
+        |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type());
     let all = addresses.into_iter().map(address).filter(matches_type);
     all.map(|data| Record::from_rdata(query.name().clone(), TTL, data)).collect()
 }

@@ -220,7 +220,9 @@ async fn reconcile_loop(
         if !newly_unreachable.is_empty() {
             // Delete the conntrack entries, so that clients notice the broken connections
             // immediately.
-            let _ = spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows)).await;
+            let _ =
+                spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows))
+                    .await;
         }
         known_silent = silent;
         relay.close_idle();
@@ -252,7 +254,8 @@ async fn reconcile_loop(
 /// than filled from a stale earlier result.
 fn observe_host(entrance: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
     let used_ports = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
-    let foreign = |tcp| used_ports(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
+    let foreign =
+        |tcp| used_ports(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
     HostObservation { tcp: foreign(true), udp: foreign(false), unreachable: silent }
 }
 

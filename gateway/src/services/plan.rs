@@ -89,7 +89,11 @@ pub(crate) struct HostObservation {
 }
 
 impl Plan {
-    pub fn of(table: &ServiceTable, node_network: &NodeNetwork, observed: &HostObservation) -> Plan {
+    pub fn of(
+        table: &ServiceTable,
+        node_network: &NodeNetwork,
+        observed: &HostObservation,
+    ) -> Plan {
         let mut plan = Plan::default();
         if node_network.services.is_none() {
             return plan;
@@ -121,7 +125,7 @@ impl Plan {
                         target,
                     });
                 }
-                for number in port.numbers().filter(|number| !port.taken.contains_key(number)) {
+                for number in port.numbers().filter(|number| !port.conflicts.contains_key(number)) {
                     for transport in transports(port.protocol) {
                         if node.uses_port(transport, number) {
                             // A task of the same app already listens there, so this is not a
@@ -175,14 +179,15 @@ impl LocalNode<'_> {
             Transport::Udp => &self.observed.udp,
         };
         by_program.contains(&number)
-            || self.network.held.contains(&number)
+            || self.network.task_ports.contains(&number)
             || self.container(transport, number).is_some()
     }
 
     fn container(&self, transport: Transport, number: u16) -> Option<SocketAddr> {
         let udp = transport == Transport::Udp;
         let published = self.network.published.iter();
-        let mut published = published.filter(|mapping| mapping.udp == udp && mapping.port == number);
+        let mut published =
+            published.filter(|mapping| mapping.udp == udp && mapping.port == number);
         published.next().map(|mapping| mapping.to.into())
     }
 
@@ -218,7 +223,8 @@ impl LocalNode<'_> {
         // Only route to ports that tasks hold. Other processes on this host may trust local
         // connections.
         let local_ip = node_network.reach.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let on_host = || node_network.held.contains(&port).then(|| SocketAddr::new(local_ip, port));
+        let on_host =
+            || node_network.task_ports.contains(&port).then(|| SocketAddr::new(local_ip, port));
         self.container(transport, port).or_else(on_host)
     }
 }

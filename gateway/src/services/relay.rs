@@ -67,7 +67,8 @@ impl Relay {
         let (routing, connections) =
             (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
-        let web = HttpProxy::new(routing.clone(), connections.clone(), silent, waker.clone()).into();
+        let web =
+            HttpProxy::new(routing.clone(), connections.clone(), silent, waker.clone()).into();
         Self { state: routing, connections, http: web, waker, connection_slots }
     }
 
@@ -123,8 +124,11 @@ impl Relay {
         let Some(target) = target.filter(|target| may_enter(target)) else {
             return refuse(&client);
         };
-        let client_info =
-            ClientInfo { client: from, port: destination.port(), tls: target.kind == PortKind::Https };
+        let client_info = ClientInfo {
+            client: from,
+            port: destination.port(),
+            tls: target.kind == PortKind::Https,
+        };
         // An app that owns the port may terminate TLS itself for hosts without a route.
         let is_web = match target.kind {
             PortKind::Any => false,
@@ -160,7 +164,9 @@ impl Relay {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target(&target, destination.port()).await else { break };
+                let Some(present) = self.wake_target(&target, destination.port()).await else {
+                    break;
+                };
                 target = present;
                 left = self.connections.ranked(&target, from.ip()).into_iter();
                 continue;
@@ -173,7 +179,7 @@ impl Relay {
             };
             set_socket_options(&client)?;
             set_socket_options(&stream)?;
-            if target.options.tells_client {
+            if target.options.proxy_protocol {
                 stream.write_all(proxy_protocol_header(from, destination).as_bytes()).await?;
             }
             let result = forward_tcp(client, stream).await;
@@ -216,7 +222,9 @@ impl Relay {
     ) -> Option<SocketAddr> {
         let routing = self.state();
         let target = routing.plan.ports.get(&(Transport::Udp, port))?;
-        if before.is_some_and(|before| target.servers.iter().any(|backend| backend.address == before)) {
+        if before
+            .is_some_and(|before| target.servers.iter().any(|backend| backend.address == before))
+        {
             return before;
         }
         let servers = self.connections.ranked(target, client);
@@ -257,7 +265,13 @@ fn refuse(client: &TcpStream) -> io::Result<()> {
 /// Returns the PROXY protocol version 1 header.
 fn proxy_protocol_header(from: SocketAddr, destination: SocketAddr) -> String {
     let kind = if from.is_ipv4() { "TCP4" } else { "TCP6" };
-    format!("PROXY {kind} {} {} {} {}\r\n", from.ip(), destination.ip(), from.port(), destination.port())
+    format!(
+        "PROXY {kind} {} {} {} {}\r\n",
+        from.ip(),
+        destination.ip(),
+        from.port(),
+        destination.port()
+    )
 }
 
 #[cfg(test)]

@@ -132,8 +132,11 @@ impl Ruleset {
                 changed.entry(set).or_default().push(element);
             }
             for (set, elements) in changed {
-                let _ =
-                    writeln!(text, "{operation} element {table} {set} {{ {} }}", elements.join(", "));
+                let _ = writeln!(
+                    text,
+                    "{operation} element {table} {set} {{ {} }}",
+                    elements.join(", ")
+                );
             }
         }
         for name in before.chains.keys().filter(|name| !self.chains.contains_key(*name)) {
@@ -181,7 +184,8 @@ struct DnatTarget {
 fn dnat_targets(target: &Target) -> Option<Vec<DnatTarget>> {
     let options = target.options;
     // Scale-to-zero apps need the relay to count their connections.
-    let kernel_routable = options.balance == Balance::Random && !options.tells_client && !options.wakes;
+    let kernel_routable =
+        options.balance == Balance::Random && !options.proxy_protocol && !options.wakes;
     // The relay enforces allow-lists.
     if !kernel_routable || target.kind != PortKind::Any || !target.clients.is_empty() {
         return None;

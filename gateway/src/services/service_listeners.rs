@@ -64,7 +64,8 @@ impl ServiceListeners {
     /// Stops accepting. Established connections stay open.
     pub async fn close(&mut self) {
         self.open.clear();
-        let relay_ports: BTreeSet<u16> = std::mem::take(&mut self.relays.udp).into_values().collect();
+        let relay_ports: BTreeSet<u16> =
+            std::mem::take(&mut self.relays.udp).into_values().collect();
         delete_stale_flows(BTreeSet::new(), relay_ports, BTreeSet::new()).await;
     }
 
@@ -148,7 +149,9 @@ impl ServiceListeners {
             !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &inside, forwards);
         let changed = match &self.ruleset {
-            Some((applied_table, before)) if applied_table == table && *before == rules => return Ok(()),
+            Some((applied_table, before)) if applied_table == table && *before == rules => {
+                return Ok(());
+            }
             Some((applied_table, before)) if applied_table == table => {
                 nft(&rules.script(table, Some(before))).await.is_ok()
             }
@@ -186,7 +189,8 @@ impl ServiceListeners {
             self.relays.tcp = port;
         }
         let is_desired = |port: &u16| plan.ports.contains_key(&(Transport::Udp, *port));
-        let removed: Vec<u16> = self.relays.udp.keys().copied().filter(|port| !is_desired(port)).collect();
+        let removed: Vec<u16> =
+            self.relays.udp.keys().copied().filter(|port| !is_desired(port)).collect();
         for port in removed {
             if let Some(relay_port) = self.relays.udp.remove(&port) {
                 self.open.remove(&(Transport::Udp, relay_port));
@@ -235,7 +239,9 @@ async fn delete_stale_flows(
         return;
     }
     let is_stale = move |service_port: u16, server: SocketAddrV4| {
-        servers.contains(&server) || relay_ports.contains(&server.port()) || new.contains(&service_port)
+        servers.contains(&server)
+            || relay_ports.contains(&server.port())
+            || new.contains(&service_port)
     };
     // Without conntrack there are no entries to delete.
     let _ = spawn_blocking(move || delete_udp_flows(is_stale)).await;

@@ -303,7 +303,12 @@ fn build(args: BuildArgs) -> Result<()> {
         });
         println!("{summary}");
     } else {
-        println!("{}: bramble {} for {}", built.image.display(), built.version, options.board.name());
+        println!(
+            "{}: bramble {} for {}",
+            built.image.display(),
+            built.version,
+            options.board.name()
+        );
         println!("{}: update file for `bramble os update`", built.update.display());
         print_lines(&built.notes);
     }

@@ -297,7 +297,8 @@ fn sources_of(listed: &str) -> String {
     let mut sources = BTreeSet::new();
     for line in listed.lines() {
         let mut fields = line.splitn(4, ' ');
-        let (Some(uri), Some(release), Some("main")) = (fields.next(), fields.next(), fields.next())
+        let (Some(uri), Some(release), Some("main")) =
+            (fields.next(), fields.next(), fields.next())
         else {
             continue;
         };

@@ -102,8 +102,13 @@ pub fn build(options: &BuildOptions, progress: &Progress) -> Result<BuildOutput,
     check_size(options)?;
     fs::create_dir_all(&options.cache).with_context(failed_to("create", &options.cache))?;
     let work = WorkDir::new(&options.cache)?;
-    let parts =
-        fetch_parts(options.board, &options.cache, options.pi_files.as_deref(), options.refresh, progress)?;
+    let parts = fetch_parts(
+        options.board,
+        &options.cache,
+        options.pi_files.as_deref(),
+        options.refresh,
+        progress,
+    )?;
     progress.step("building the root file system");
     let (slot, version, notes) = build_slot(options, &parts, &work)?;
     let raw = work.path("disk");
@@ -217,7 +222,8 @@ fn build_slot(
     work: &WorkDir,
 ) -> Result<(Volume, String, Vec<String>), DiskError> {
     let board = options.board;
-    let initramfs = initramfs::make(board, &options.init, &parts.modules, &parts.modules_directory)?;
+    let initramfs =
+        initramfs::make(board, &options.init, &parts.modules, &parts.modules_directory)?;
     let kernel = fs::read(&parts.kernel).with_context(failed_to("read", &parts.kernel))?;
     // An ARM kernel is not self-extracting, but boot loaders can decompress it. Compression reduces
     // the data read from a slow SD card.

@@ -85,7 +85,8 @@ pub fn flash(image: &Path, device: &Path, options: CardOptions) -> Result<Vec<St
         _ => None,
     };
     let lost = existing.filter(|_| bootstrap.is_none_or(|bootstrap| !bootstrap.is_reflash));
-    let lost = lost.and_then(|existing| OverwrittenBootstrap::new(&existing, &options.keys, &display_path));
+    let lost = lost
+        .and_then(|existing| OverwrittenBootstrap::new(&existing, &options.keys, &display_path));
     // The new bootstrap file replaces an earlier one for a cluster of the same name.
     let lost = lost.filter(|lost| bootstrap.is_none() || lost.cluster != cluster);
     bramble::check(options.bramble.as_deref(), &changes.settings)?;
@@ -95,7 +96,8 @@ pub fn flash(image: &Path, device: &Path, options: CardOptions) -> Result<Vec<St
     let written = flash::write(&ready, &mut target, &changes, false)?;
     lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
     bootstrap.map_or(Ok(()), BootstrapWrite::placed)?;
-    let mut messages = vec![format!("{display_path}: {} bytes written and verified", written.finish()?.bytes)];
+    let mut messages =
+        vec![format!("{display_path}: {} bytes written and verified", written.finish()?.bytes)];
     match part {
         Some(CardRole::Bootstraps(bootstrap)) => {
             bootstrap.done()?;

@@ -51,7 +51,7 @@ pub struct BootstrapWrite {
 struct BootstrapRecord {
     path: PathBuf,
     /// The card's device path at the time of flashing.
-    card: String,
+    device: String,
     id: String,
 }
 
@@ -128,7 +128,8 @@ impl ClusterKeys {
                 "the card that is being written right now bootstraps it".into(),
             ));
         };
-        let existing = existing.filter(|existing| token_of(existing) == token_of(bootstrap_file.as_bytes()));
+        let existing =
+            existing.filter(|existing| token_of(existing) == token_of(bootstrap_file.as_bytes()));
         let mark = self.path("founded");
         if let Ok(text) = fs::read_to_string(&mark) {
             let (state, device) = RecordState::read(&text);
@@ -169,8 +170,12 @@ impl ClusterKeys {
         let id = format!("{:x}", since.as_nanos());
         changes.bootstrap_file =
             Some(format!("{}\n{CARD}{id}\n", bootstrap_file.trim_end()).into_bytes());
-        let mark = BootstrapRecord { path: mark, card: card.into(), id };
-        Ok(CardRole::Bootstraps(BootstrapWrite { mark, is_reflash: existing.is_some(), _lock: lock }))
+        let mark = BootstrapRecord { path: mark, device: card.into(), id };
+        Ok(CardRole::Bootstraps(BootstrapWrite {
+            mark,
+            is_reflash: existing.is_some(),
+            _lock: lock,
+        }))
     }
 }
 
@@ -224,7 +229,7 @@ impl BootstrapRecord {
     /// Writes the record. `sentence` is for human readers and for versions that only read the
     /// legacy format.
     fn write(&self, state: RecordState, sentence: &str) -> Result<(), DiskError> {
-        let BootstrapRecord { card, id, .. } = self;
+        let BootstrapRecord { device: card, id, .. } = self;
         let state = state.name();
         let text = format!("{sentence}\n{CARD}{id}\n{STATE}{state}\n{DEVICE}{card}\n");
         let mut file = OpenOptions::new();
@@ -235,7 +240,7 @@ impl BootstrapRecord {
 
     fn unfinished(&self) -> Result<(), DiskError> {
         let sentence =
-            format!("unfinished: the founding file is on the card that was {}", self.card);
+            format!("unfinished: the founding file is on the card that was {}", self.device);
         self.write(RecordState::Unfinished, &sentence)
     }
 }
@@ -247,13 +252,14 @@ impl OverwrittenBootstrap {
         let (cluster, id) = (cluster_name_of(existing), line(existing, CARD));
         let keys = ClusterKeys::new(&cluster, directory);
         let bootstrap_file = fs::read(keys.path("founding"));
-        let same_cluster = bootstrap_file.is_ok_and(|bootstrap_file| token_of(&bootstrap_file) == token_of(existing));
+        let same_cluster = bootstrap_file
+            .is_ok_and(|bootstrap_file| token_of(&bootstrap_file) == token_of(existing));
         let path = keys.path("founded");
         let text = fs::read_to_string(&path).ok().filter(|_| same_cluster);
         if text.as_ref().is_some_and(|text| line(text.as_bytes(), CARD) != id) {
             return None;
         }
-        let mark = text.map(|_| BootstrapRecord { path, card: card.into(), id });
+        let mark = text.map(|_| BootstrapRecord { path, device: card.into(), id });
         Some(OverwrittenBootstrap { cluster, mark, has_keys: same_cluster })
     }
 
@@ -311,7 +317,7 @@ impl BootstrapWrite {
         let sentence = format!(
             "The founding file is on the card that was {}. Remove this file to put it on another \
              one instead, and never use the first one again.",
-            self.mark.card
+            self.mark.device
         );
         self.mark.write(RecordState::Complete, &sentence)
     }

@@ -203,7 +203,8 @@ impl Target {
     /// Returns the settings on this disk, as a node would read them.
     pub fn settings(&self) -> Option<NodeConfig> {
         let display_path = self.path.display().to_string();
-        let text = read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::CONFIG_FILE).ok()?;
+        let text =
+            read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::CONFIG_FILE).ok()?;
         Some(NodeConfig::read(&text).0)
     }
 
@@ -286,8 +287,9 @@ pub fn check<'i>(
         check_complete(&first, bytes, &image.path.display().to_string())?;
         if let Some(capacity) = capacity.filter(|capacity| bytes > *capacity) {
             let display_path = target.path.display();
-            let text =
-                format!("{display_path} has {capacity} bytes, but the image needs {bytes}. Use a larger card");
+            let text = format!(
+                "{display_path} has {capacity} bytes, but the image needs {bytes}. Use a larger card"
+            );
             return Err(DiskError::Refused(text));
         }
     }
@@ -465,8 +467,9 @@ fn verify(
 
 fn verification_error(target: &Target) -> DiskError {
     let display_path = target.path.display();
-    let text =
-        format!("verification of {display_path} failed: the card is worn out or smaller than it reports");
+    let text = format!(
+        "verification of {display_path} failed: the card is worn out or smaller than it reports"
+    );
     DiskError::Refused(text)
 }
 

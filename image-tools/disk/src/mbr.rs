@@ -99,7 +99,8 @@ pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError>
     if entry(0)[4] == PROTECTIVE {
         return Err(MbrError::Gpt);
     }
-    let index = (1..=4).position(|candidate| candidate == number).ok_or(MbrError::Partition(number))?;
+    let index =
+        (1..=4).position(|candidate| candidate == number).ok_or(MbrError::Partition(number))?;
     let read_u32 = |at: usize| {
         let bytes: [u8; 4] = entry(index)[at..at + 4].try_into().expect("four bytes were taken");
         u32::from_le_bytes(bytes)

@@ -63,7 +63,8 @@ impl Modules {
             } else if let Some(name) = name_of(&path) {
                 let bytes = module_bytes(&top.join(&path))?;
                 let elf = Elf::new(&bytes).and_then(|elf| elf.modinfo());
-                let modinfo = elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
+                let modinfo =
+                    elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
                 self.insert(name, Module::from_modinfo(plain_path(&path), &modinfo));
             }
         }
@@ -104,7 +105,12 @@ impl Modules {
         load_order
     }
 
-    fn visit<'a>(&'a self, name: &str, visited: &mut BTreeSet<String>, load_order: &mut Vec<&'a Module>) {
+    fn visit<'a>(
+        &'a self,
+        name: &str,
+        visited: &mut BTreeSet<String>,
+        load_order: &mut Vec<&'a Module>,
+    ) {
         let Some(module) = self.by_name.get(name) else {
             for provider in self.by_alias.get(name).into_iter().flatten() {
                 self.visit(provider, visited, load_order);
@@ -288,7 +294,8 @@ mod tests {
             ("kernel/usb/uas.ko", "depends=usb-storage softdep=post:_nfnetlink"),
             ("kernel/usb/usb-storage.ko", "alias=usb:v*"),
         ] {
-            let modinfo: Vec<String> = modinfo.split(' ').map(|entry| entry.replace('_', " ")).collect();
+            let modinfo: Vec<String> =
+                modinfo.split(' ').map(|entry| entry.replace('_', " ")).collect();
             // Only names in soft dependencies contain spaces here.
             let modinfo: Vec<&str> = modinfo.iter().map(String::as_str).collect();
             let module = Module::from_modinfo(path.into(), &modinfo);

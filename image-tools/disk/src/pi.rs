@@ -92,7 +92,9 @@ impl PiFiles {
         let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
         let boot = boots.into_iter().find(|boot| boot.join(KERNEL).exists());
         let boot = boot.ok_or_else(|| {
-            DiskError::Refused(format!("{display_path} has no {KERNEL} at its top level or in boot/"))
+            DiskError::Refused(format!(
+                "{display_path} has no {KERNEL} at its top level or in boot/"
+            ))
         })?;
         let mut versions = Vec::new();
         for modules_dir in ["modules", "lib/modules"].map(|name| directory.join(name)) {

@@ -228,7 +228,9 @@ fn section(
         return Ok(());
     }
     let has_values = texts.iter().filter(|(_, text)| text.is_some()).map(|(key, _)| *key);
-    for key in has_values.chain(lists.iter().filter(|(_, list)| !list.is_empty()).map(|(key, _)| *key)) {
+    for key in
+        has_values.chain(lists.iter().filter(|(_, list)| !list.is_empty()).map(|(key, _)| *key))
+    {
         uncomment_example(file, name, key);
     }
     let table = table(file, name)?;

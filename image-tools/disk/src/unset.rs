@@ -26,7 +26,8 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
                 None => config::KEYS.map(String::from).to_vec(),
             };
             let (file, valid_names) = (layout::CONFIG_FILE, valid_names.join(", "));
-            let message = format!("unknown setting {name:?} in {file}. Valid settings: {valid_names}");
+            let message =
+                format!("unknown setting {name:?} in {file}. Valid settings: {valid_names}");
             return Err(DiskError::Refused(message));
         }
         text = without(&text, top, key)?;
@@ -114,7 +115,8 @@ mod tests {
         );
         let dns = "dns = [\n  \"10.0.0.1\", # d\n]\n";
         assert_eq!(without(&["network.dns"]), text_without(dns));
-        let rest = text_without(dns).replace("address = \"10.0.0.5/24\"\n", "").replace("[network]\n", "");
+        let rest =
+            text_without(dns).replace("address = \"10.0.0.5/24\"\n", "").replace("[network]\n", "");
         assert_eq!(without(&["network"]), rest);
         assert_eq!(without(&["wifi", "wifi.ssid", "bramble.open-api", "token"]), text);
         let error = unset(text, &["hostnam".into()]).unwrap_err().to_string();
@@ -123,7 +125,10 @@ mod tests {
             "{error}"
         );
         let error = unset(text, &["wifi.pasword".into()]).unwrap_err().to_string();
-        assert!(error.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"), "{error}");
+        assert!(
+            error.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"),
+            "{error}"
+        );
         assert!(unset(text, &["hostname.x".into()]).is_err());
     }
 }

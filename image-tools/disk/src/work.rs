@@ -22,7 +22,9 @@ impl WorkDir {
             match fs::create_dir(&top) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 result => {
-                    return result.with_context(failed_to("create", &top)).map(|()| WorkDir { top });
+                    return result
+                        .with_context(failed_to("create", &top))
+                        .map(|()| WorkDir { top });
                 }
             }
         }
@@ -52,7 +54,8 @@ fn remove_stale(within: &Path) {
     for entry in fs::read_dir(within).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let pid = name.strip_prefix("work-").and_then(|rest| rest.split('-').next());
-        let has_exited = |pid: &str| pid.parse::<u32>().is_ok() && !Path::new("/proc").join(pid).exists();
+        let has_exited =
+            |pid: &str| pid.parse::<u32>().is_ok() && !Path::new("/proc").join(pid).exists();
         if pid.is_some_and(has_exited) {
             let _ = fs::remove_dir_all(entry.path());
         }

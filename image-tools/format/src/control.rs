@@ -44,7 +44,8 @@ pub struct Slots {
     pub board: String,
     pub running: Slot,
     /// The slot that boots by default.
-    pub lasting: Slot,
+    #[serde(rename = "lasting")]
+    pub default: Slot,
     /// Version in the running slot.
     pub version: String,
     /// Version in the other slot, or `None` if that slot has no complete system.
@@ -67,7 +68,7 @@ mod tests {
         let slots = Slots {
             board: "x86".into(),
             running: Slot::B,
-            lasting: Slot::A,
+            default: Slot::A,
             version: "1".into(),
             spare_version: None,
             trial_seconds_left: Some(5),

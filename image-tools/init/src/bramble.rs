@@ -109,7 +109,7 @@ pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
 fn provide_bootstrap_file(settings: &Settings) -> bool {
     let read_from_disk = || fs::read(fat::path(FOUNDING_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
-    let cd = settings.founding.as_ref().filter(|_| !belongs);
+    let cd = settings.bootstrap_file.as_ref().filter(|_| !belongs);
     let Some(bootstrap_file) = cd.cloned().or_else(read_from_disk) else { return false };
     write_file(FOUNDING_COPY, bootstrap_file, 0o600);
     Path::new(FOUNDING_COPY).exists()

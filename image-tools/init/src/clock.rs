@@ -139,7 +139,12 @@ fn time(response: &[u8], nonce: &[u8]) -> Option<f64> {
         return None;
     }
     let read_u32 = |at: usize| {
-        u64::from(u32::from_be_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]))
+        u64::from(u32::from_be_bytes([
+            response[at],
+            response[at + 1],
+            response[at + 2],
+            response[at + 3],
+        ]))
     };
     let (mut seconds, fraction) = (read_u32(40), read_u32(44));
     // The NTP counter wraps in 2036, so treat small values as times after the wrap.
@@ -183,7 +188,8 @@ fn addresses(response: &[u8], request: &[u8]) -> Option<Vec<IpAddr>> {
     if response.get(..2)? != &request[..2] {
         return None;
     }
-    let read_u16 = |at: usize| Some(u16::from_be_bytes([*response.get(at)?, *response.get(at + 1)?]));
+    let read_u16 =
+        |at: usize| Some(u16::from_be_bytes([*response.get(at)?, *response.get(at + 1)?]));
     let mut at = request.len();
     let mut found = Vec::new();
     for _ in 0..read_u16(6)? {

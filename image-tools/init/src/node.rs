@@ -330,7 +330,7 @@ impl Node {
             image: self.slots.version().into(),
             board: self.slots.board().into(),
             slot: self.slots.running().to_string(),
-            on_trial: self.slots.trial_seconds_left().is_some(),
+            trial_boot: self.slots.trial_seconds_left().is_some(),
             addresses: net::addresses(),
             api_port: self.config.api_port(),
             state,

@@ -114,9 +114,7 @@ fn is_user_process(command: &[u8]) -> bool {
 
 fn is_executor(command: &[u8]) -> bool {
     let mut args = command.split(|byte| *byte == 0);
-    args
-        .next()
-        .is_some_and(|binary| binary.ends_with(b"bramble") || binary == b"/proc/self/exe")
+    args.next().is_some_and(|binary| binary.ends_with(b"bramble") || binary == b"/proc/self/exe")
         && args.next() == Some(b"executor")
 }
 

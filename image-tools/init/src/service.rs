@@ -87,7 +87,7 @@ impl Services {
             restart_delay: pause,
             next: now,
             exits: 0,
-            output: output,
+            output,
         };
         self.0.push(service);
     }

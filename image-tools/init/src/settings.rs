@@ -28,7 +28,7 @@ pub struct Settings {
     pub config: NodeConfig,
     pub ignored_settings: Vec<ConfigWarning>,
     /// The bootstrap file from the CD. A bootstrap file on the card is not loaded here.
-    pub founding: Option<Vec<u8>>,
+    pub bootstrap_file: Option<Vec<u8>>,
 }
 
 impl Settings {
@@ -39,13 +39,13 @@ impl Settings {
         let (config, left_out) = NodeConfig::read(&config_bytes);
         let wait = config == NodeConfig::default() && left_out.is_empty() && is_virtual();
         let Some(cd) = read_cd(wait) else {
-            return Settings { config, ignored_settings: left_out, founding: None };
+            return Settings { config, ignored_settings: left_out, bootstrap_file: None };
         };
         log("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(text);
         let bootstrap = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
-        Settings { config, ignored_settings: left_out, founding: bootstrap }
+        Settings { config, ignored_settings: left_out, bootstrap_file: bootstrap }
     }
 }
 

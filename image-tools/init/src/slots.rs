@@ -219,7 +219,7 @@ impl Slots {
         control::Slots {
             board: self.board().into(),
             running: self.running,
-            lasting: self.default_slot(),
+            default: self.default_slot(),
             version: self.version().into(),
             spare_version: spare.map(|release| release.version),
             trial_seconds_left: self.trial_seconds_left(),

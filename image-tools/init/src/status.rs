@@ -96,7 +96,15 @@ pub fn query(open_api: bool) -> io::Result<ClusterStatus> {
         true => None,
         false => send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code),
     };
-    Ok(ClusterStatus { version, node_id: local_node.id, name: local_node.name, agents, leader, connected, code })
+    Ok(ClusterStatus {
+        version,
+        node_id: local_node.id,
+        name: local_node.name,
+        agents,
+        leader,
+        connected,
+        code,
+    })
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> io::Result<Option<T>> {
@@ -134,7 +142,7 @@ pub struct Status {
     pub image: String,
     pub board: String,
     pub slot: String,
-    pub on_trial: bool,
+    pub trial_boot: bool,
     pub addresses: Vec<(String, Ipv4Addr)>,
     pub api_port: u16,
     /// bramble's state.
@@ -150,8 +158,11 @@ impl Status {
     /// Renders `status.txt`, with CRLF line endings so that editors on any OS can display it.
     pub fn text(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.hostname, self.state), String::new()];
-        let trial_suffix = if self.on_trial { ", on trial" } else { "" };
-        lines.push(format!("image      {}, {}, slot {}{trial_suffix}", self.image, self.board, self.slot));
+        let trial_suffix = if self.trial_boot { ", on trial" } else { "" };
+        lines.push(format!(
+            "image      {}, {}, slot {}{trial_suffix}",
+            self.image, self.board, self.slot
+        ));
         if let Some(name) = &self.cluster_name {
             lines.push(format!("cluster    {name}"));
         }
@@ -271,7 +282,7 @@ mod tests {
             status.text(),
             "bramble-3fa2: starting\r\n\r\nimage      0.1.0, pi, slot a\r\naddress    none yet\r\n"
         );
-        status.on_trial = true;
+        status.trial_boot = true;
         status.addresses = vec![("eth0".into(), Ipv4Addr::new(10, 0, 2, 15))];
         let code = Some("K7QF2MXH".into());
         status.cluster =

@@ -117,7 +117,8 @@ pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
         LabError::Config { place: location.clone(), text }
     })?;
     let text = bramble_image_format::text::read(&bytes);
-    let text = text.map_err(|e| LabError::Config { place: location.clone(), text: e.to_string() })?;
+    let text =
+        text.map_err(|e| LabError::Config { place: location.clone(), text: e.to_string() })?;
     let machines = parse(&text, &location)?;
     if text.lines().any(has_old_key) {
         eprintln!("{location}: {} are ignored; use --image instead", OLD_KEYS.join(", "));
@@ -145,7 +146,9 @@ pub fn parse(text: &str, location: &str) -> Result<Vec<Machine>, LabError> {
     let mut drafts = Vec::new();
     for (name, definition) in machines {
         let name = scalar_text(name).ok_or_else(form)?;
-        drafts.extend(Draft::read(&name, definition).map_err(|text| wrong(format!("{name}: {text}")))?);
+        drafts.extend(
+            Draft::read(&name, definition).map_err(|text| wrong(format!("{name}: {text}")))?,
+        );
     }
     with_addresses(drafts).map_err(wrong)
 }
@@ -283,7 +286,8 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
         ));
     }
     let network = networks.first().copied().unwrap_or(NETWORK);
-    let mut free = FREE.map(|last| address_in(network, last)).filter(move |ip| !used_ips.contains(ip));
+    let mut free =
+        FREE.map(|last| address_in(network, last)).filter(move |ip| !used_ips.contains(ip));
     let mut assign_address = |draft: Draft| -> Result<Machine, String> {
         let name = &draft.machine.name;
         let none = || format!("no free address for {name}; set its ip");

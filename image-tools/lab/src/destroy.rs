@@ -47,7 +47,8 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
     }
     let described: Vec<_> = machines.into_iter().filter_map(|(_, machine)| machine).collect();
     let mut masters = described.iter().filter(|machine| machine.kind.is_voter()).peekable();
-    let leaderless = masters.peek().is_some() && masters.all(|master| removed.contains(&master.name));
+    let leaderless =
+        masters.peek().is_some() && masters.all(|master| removed.contains(&master.name));
     if !force {
         check_quorum(&voters(&described, &stay), &existing, &removed)?;
     }
@@ -73,7 +74,11 @@ fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
 
 /// Refuses to remove masters if the rest would lose quorum, because new masters could not join
 /// then. Stopped masters count too, since they may be restarted.
-fn check_quorum(voters: &[String], existing: &[String], removed: &[String]) -> Result<(), LabError> {
+fn check_quorum(
+    voters: &[String],
+    existing: &[String],
+    removed: &[String],
+) -> Result<(), LabError> {
     let existing_voters: Vec<_> = voters.iter().filter(|name| existing.contains(name)).collect();
     let left = existing_voters.iter().filter(|name| !removed.contains(name)).count();
     let decide = |count: usize| count * 2 > voters.len();
@@ -137,7 +142,10 @@ mod tests {
         };
         assert_eq!(quorum_error("m1 m2 m3 a1", "m2 a1"), None);
         let message = quorum_error("m1 m2 m3", "m2 m3").unwrap();
-        assert!(message.contains("without m2, m3") && message.contains("1 of its 3 masters"), "{message}");
+        assert!(
+            message.contains("without m2, m3") && message.contains("1 of its 3 masters"),
+            "{message}"
+        );
         assert!(quorum_error("m1 m2", "m2").is_some());
         // If quorum is already lost, the rest may be removed.
         assert_eq!(quorum_error("m1", "m1"), None);

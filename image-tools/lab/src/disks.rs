@@ -62,7 +62,8 @@ fn digest(image: &Path) -> Result<String, LabError> {
 pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
     let entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
     let paths = entries.flatten().map(|entry| entry.path());
-    let images = paths.filter(|path| path.extension().is_some_and(|extension| extension == "qcow2"));
+    let images =
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "qcow2"));
     let modified_at = |path: &PathBuf| {
         path.metadata().and_then(|about| about.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
     };

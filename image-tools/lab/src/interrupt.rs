@@ -24,7 +24,9 @@ impl Interrupt {
             runtime::Builder::new_current_thread().enable_all().build().with_context(doing)?;
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let listening = runtime.block_on(async { kinds.map(signal) });
-        for mut listener in listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)? {
+        for mut listener in
+            listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)?
+        {
             let interrupt = interrupt.clone();
             runtime.spawn(async move {
                 while listener.recv().await.is_some() {

@@ -15,7 +15,7 @@ pub struct Keys {
     pub token: String,
     /// The unmodified bootstrap file, or `None` when joining an existing cluster or after its token
     /// has changed.
-    pub founding: Option<Vec<u8>>,
+    pub bootstrap_file: Option<Vec<u8>>,
     /// The lab's SSH public key.
     pub ssh: String,
 }
@@ -57,7 +57,7 @@ impl Keys {
         let first = token_of(&bootstrap);
         let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
         let bootstrap = Some(bootstrap).filter(|_| !founded || token == first);
-        let keys = Keys { token, founding: bootstrap, ssh: ssh::public_key(directory)? };
+        let keys = Keys { token, bootstrap_file: bootstrap, ssh: ssh::public_key(directory)? };
         if founded { Ok(keys) } else { keys.with_token(directory, first) }
     }
 
@@ -67,7 +67,7 @@ impl Keys {
     /// The token cannot be stored.
     pub fn join(self, directory: &Path, token: Option<String>) -> Result<Keys, LabError> {
         let token = token.unwrap_or_else(|| self.token.clone());
-        Keys { founding: None, ..self }.with_token(directory, token)
+        Keys { bootstrap_file: None, ..self }.with_token(directory, token)
     }
 
     /// Replaces the token and saves it.
@@ -75,7 +75,8 @@ impl Keys {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));
             let temp_path = path.with_extension("new");
-            let written = fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
+            let written =
+                fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
             written.with_context(failed_to("write", &path))?;
         }
         Ok(Keys { token, ..self })
@@ -105,16 +106,23 @@ mod tests {
         );
         let created = Keys::load_or_create(&keys, Some(&binary), false).unwrap();
         let bootstrap = Some(&b"token: first\n"[..]);
-        assert_eq!((created.token.as_str(), created.founding.as_deref()), ("first", bootstrap));
-        assert!(created.ssh.starts_with("ssh-ed25519 ") && created.ssh.ends_with(" lab"), "{}", created.ssh);
+        assert_eq!(
+            (created.token.as_str(), created.bootstrap_file.as_deref()),
+            ("first", bootstrap)
+        );
+        assert!(
+            created.ssh.starts_with("ssh-ed25519 ") && created.ssh.ends_with(" lab"),
+            "{}",
+            created.ssh
+        );
         let joined = created.join(&keys, Some("another".into())).unwrap();
-        assert_eq!((joined.token.as_str(), joined.founding), ("another", None));
+        assert_eq!((joined.token.as_str(), joined.bootstrap_file), ("another", None));
         // Later calls do not run bramble, and a new token drops the bootstrap file.
         let later =
             |founded| Keys::load_or_create(&keys, Some(Path::new("/nothing")), founded).unwrap();
-        assert_eq!((later(true).token.as_str(), later(true).founding), ("another", None));
+        assert_eq!((later(true).token.as_str(), later(true).bootstrap_file), ("another", None));
         assert_eq!(
-            (later(false).token.as_str(), later(false).founding.as_deref()),
+            (later(false).token.as_str(), later(false).bootstrap_file.as_deref()),
             ("first", bootstrap)
         );
     }

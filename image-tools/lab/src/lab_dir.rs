@@ -294,7 +294,9 @@ fn write_json(path: &Path, value: &impl Serialize) -> Result<(), LabError> {
     let temp_path = path.with_extension("new");
     let text = serde_json::to_vec(value).map_err(io::Error::from);
     let written = text.and_then(|text| fs::write(&temp_path, text));
-    Ok(written.and_then(|()| fs::rename(&temp_path, path)).with_context(failed_to("write", path))?)
+    Ok(written
+        .and_then(|()| fs::rename(&temp_path, path))
+        .with_context(failed_to("write", path))?)
 }
 
 #[cfg(test)]

@@ -149,7 +149,8 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
 
 /// Returns the address for the host, which is the first address not assigned to a machine.
 pub fn host_address(network: Ipv4Addr, used_ips: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
-    let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !used_ips.contains(ip));
+    let mut free =
+        (1..=254).map(|last| address_in(network, last)).filter(|ip| !used_ips.contains(ip));
     free.next()
         .ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }

@@ -7,7 +7,9 @@ use std::path::Path;
 /// Prints which machines are already running, and whether their definitions have changed.
 pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
     for configured in chosen {
-        let Some(actual) = running.iter().find(|actual| actual.name == configured.name) else { continue };
+        let Some(actual) = running.iter().find(|actual| actual.name == configured.name) else {
+            continue;
+        };
         let name = &actual.name;
         println!("{name}: already running ({})", actual.ip);
         if actual != configured {
@@ -22,7 +24,8 @@ pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
 
 /// Replaces each running machine's definition with the one it was created from.
 pub fn with_running_settings(machines: Vec<Machine>, running: &[Machine]) -> Vec<Machine> {
-    let current = |machine: &Machine| running.iter().find(|current| current.name == machine.name).cloned();
+    let current =
+        |machine: &Machine| running.iter().find(|current| current.name == machine.name).cloned();
     machines.into_iter().map(|machine| current(&machine).unwrap_or(machine)).collect()
 }
 
@@ -72,7 +75,9 @@ mod tests {
         let choose = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(ToString::to_string).collect();
             let chosen = super::choose(&all, &names, Path::new("f.yaml"));
-            chosen.map(|machines| machines.into_iter().map(|machine| machine.name).collect::<Vec<_>>())
+            chosen.map(|machines| {
+                machines.into_iter().map(|machine| machine.name).collect::<Vec<_>>()
+            })
         };
         assert_eq!(choose(&[]).unwrap(), ["m1", "a1", "p1"]);
         assert_eq!(choose(&["p1", "m1", "p1"]).unwrap(), ["m1", "p1"]);

@@ -58,7 +58,7 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
 pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError> {
     let text = toml(machine, keys);
     let mut files = vec![(CONFIG_FILE, text.as_bytes())];
-    if let Some(bootstrap) = keys.founding.as_deref().filter(|_| machine.kind.is_voter()) {
+    if let Some(bootstrap) = keys.bootstrap_file.as_deref().filter(|_| machine.kind.is_voter()) {
         files.push((FOUNDING_FILE, bootstrap));
     }
     let written = || {
@@ -66,7 +66,8 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
         // drive.
         let temp_path = path.with_extension("new");
         let _ = fs::remove_file(&temp_path);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
         file.write_all(&archive(&files)?)?;
         fs::rename(&temp_path, path)
     };
@@ -104,7 +105,7 @@ mod tests {
     fn keys() -> Keys {
         Keys {
             token: "BRAMBLE-1-ab-cd".into(),
-            founding: Some(b"x\n".repeat(3000)),
+            bootstrap_file: Some(b"x\n".repeat(3000)),
             ssh: "ssh-ed25519 AAAA lab".into(),
         }
     }
@@ -154,7 +155,7 @@ mod tests {
                 let mut content = Vec::new();
                 entry.read_to_end(&mut content).unwrap();
                 found.push(entry.path().unwrap().display().to_string());
-                assert!(found.len() == 1 || Some(content) == keys.founding);
+                assert!(found.len() == 1 || Some(content) == keys.bootstrap_file);
             }
             assert_eq!(found, names);
         }

@@ -73,9 +73,12 @@ pub fn collect(
         let saved = existing.get(&machine.name).cloned().flatten();
         all.push((machine.name.clone(), Some(saved.unwrap_or_else(|| machine.clone()))));
     }
-    let others = existing.iter().filter(|(name, _)| described.iter().all(|defined| defined.name != **name));
+    let others =
+        existing.iter().filter(|(name, _)| described.iter().all(|defined| defined.name != **name));
     all.extend(others.map(|(name, machine)| (name.clone(), machine.clone())));
-    if let Some(name) = names.iter().find(|name| all.iter().all(|(candidate, _)| candidate != *name)) {
+    if let Some(name) =
+        names.iter().find(|name| all.iter().all(|(candidate, _)| candidate != *name))
+    {
         return Err(LabError::refused(format!("unknown machine {name}")));
     }
     all.retain(|(name, _)| names.is_empty() || names.contains(name));

@@ -76,7 +76,8 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
     let running = machine::running(&lab_dir)?;
     print_running(&chosen, &running, &options.config);
     let [all, chosen] = [all, chosen].map(|machines| with_running_settings(machines, &running));
-    let rest: Vec<_> = chosen.iter().filter(|machine| !running.contains(machine)).cloned().collect();
+    let rest: Vec<_> =
+        chosen.iter().filter(|machine| !running.contains(machine)).cloned().collect();
     check_addresses(&rest, &running)?;
     let mut changes = RunChanges { lab, ..RunChanges::default() };
     let started = start(options, &lab_dir, &rest, &mut changes, &interrupt);
@@ -88,7 +89,7 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
     if options.timeout.is_zero() {
         return Ok(());
     }
-    let waiting = Waiting { all: &all, started: &chosen, place: &lab_dir };
+    let waiting = Waiting { all: &all, started: &chosen, lab_dir: &lab_dir };
     match wait(&waiting, options.timeout, &interrupt) {
         Err(LabError::Interrupted) => {
             let lock = lab_dir.wait_for_lock()?;

@@ -20,7 +20,7 @@ pub struct Waiting<'w> {
     /// All machines in the config file.
     pub all: &'w [Machine],
     pub started: &'w [Machine],
-    pub place: &'w LabDir,
+    pub lab_dir: &'w LabDir,
 }
 
 /// Waits until each machine has joined a cluster with a leader. Returns immediately if no master is
@@ -35,10 +35,13 @@ pub fn wait(
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
     let started_at = Instant::now();
-    let runs = |machine: &Machine| machine::find(&waiting.place.files(&machine.name)).is_some();
+    let runs = |machine: &Machine| machine::find(&waiting.lab_dir.files(&machine.name)).is_some();
     if !waiting.all.iter().any(|machine| machine.kind.is_voter() && runs(machine)) {
-        let voters =
-            waiting.all.iter().filter(|machine| machine.kind.is_voter()).map(|machine| machine.name.as_str());
+        let voters = waiting
+            .all
+            .iter()
+            .filter(|machine| machine.kind.is_voter())
+            .map(|machine| machine.name.as_str());
         let voters: Vec<_> = voters.collect();
         println!("The agents are waiting for a master. Start one of: {}", voters.join(", "));
         return Ok(());
@@ -53,9 +56,12 @@ pub fn wait(
             if has_joined(machine) {
                 let seconds = started_at.elapsed().as_secs_f32();
                 progress.advance(1);
-                progress.println(&format!("{}: ready at {} ({seconds:.1} s)", machine.name, machine.ip));
+                progress.println(&format!(
+                    "{}: ready at {} ({seconds:.1} s)",
+                    machine.name, machine.ip
+                ));
             } else if !runs(machine) {
-                let files = waiting.place.files(&machine.name);
+                let files = waiting.lab_dir.files(&machine.name);
                 return Err(unresponsive_error(
                     &format!("{} exited unexpectedly", machine.name),
                     &files,
@@ -65,7 +71,7 @@ pub fn wait(
             }
         }
         if let Some(machine) = left.first().filter(|_| started_at.elapsed() > timeout) {
-            let files = waiting.place.files(&machine.name);
+            let files = waiting.lab_dir.files(&machine.name);
             let what = format!("{} did not respond within {} s", machine.name, timeout.as_secs());
             return Err(unresponsive_error(&what, &files));
         }
@@ -83,10 +89,12 @@ pub fn wait(
 /// Returns whether the machine's cluster has a leader and, if the machine runs apps, its agent is
 /// connected.
 fn has_joined(machine: &Machine) -> bool {
-    let Some(cluster) = Api::of(machine.ip).cluster().filter(|cluster| cluster.leader.is_some()) else {
+    let Some(cluster) = Api::of(machine.ip).cluster().filter(|cluster| cluster.leader.is_some())
+    else {
         return false;
     };
-    let connected = cluster.agents.iter().any(|agent| agent.name == machine.name && agent.connected);
+    let connected =
+        cluster.agents.iter().any(|agent| agent.name == machine.name && agent.connected);
     connected || !machine.kind.runs_apps()
 }
 

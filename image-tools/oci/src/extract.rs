@@ -122,7 +122,9 @@ pub fn place(
     mode: u32,
 ) -> Result<(), ExtractError> {
     let invalid_destination = || ExtractError::Destination(name.into());
-    let names = clean(name.as_bytes()).filter(|_| !name.starts_with('/')).ok_or_else(invalid_destination)?;
+    let names = clean(name.as_bytes())
+        .filter(|_| !name.starts_with('/'))
+        .ok_or_else(invalid_destination)?;
     let (last, above) = names.split_last().ok_or_else(invalid_destination)?;
     let failed = |source| ExtractError::Place { name: name.into(), source };
     let mut root = RootDir::open(dir).map_err(failed)?;

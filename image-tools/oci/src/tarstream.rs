@@ -110,7 +110,15 @@ impl<R: Read> TarStream<R> {
     pub(crate) fn new(reader: R) -> Self {
         let current = String::new();
         let (finished, end_optional) = (false, false);
-        TarStream { reader, content: 0, padding: 0, offset: 0, current, ended: finished, end_optional }
+        TarStream {
+            reader,
+            content: 0,
+            padding: 0,
+            offset: 0,
+            current,
+            ended: finished,
+            end_optional,
+        }
     }
 
     /// Creates a lenient reader for an archive whose completeness is verified by digest. Some

@@ -174,8 +174,11 @@ pub(crate) fn image_blobs(
     let layer_type = "application/vnd.oci.image.layer.v1.tar";
     let config_type = "application/vnd.oci.image.config.v1+json";
     let config = descriptor(members, config_type, &image.config);
-    let layers: Vec<_> =
-        image.layers.iter().map(|layer| descriptor(members, layer_type, &compress(layer))).collect();
+    let layers: Vec<_> = image
+        .layers
+        .iter()
+        .map(|layer| descriptor(members, layer_type, &compress(layer)))
+        .collect();
     let manifest = json!({"schemaVersion": 2, "mediaType": super::model::OCI_MANIFEST,
                           "config": config, "layers": layers});
     descriptor(members, super::model::OCI_MANIFEST, manifest.to_string().as_bytes())

@@ -51,7 +51,10 @@ pub(crate) fn is_external(client: IpAddr, local_addresses: impl FnOnce() -> Vec<
     let IpAddr::V6(client) = client else { return false };
     let private =
         client.is_loopback() || client.is_unicast_link_local() || client.is_unique_local();
-    !private && !local_addresses().iter().any(|local_addresses| local_addresses.segments()[NETWORK] == client.segments()[NETWORK])
+    !private
+        && !local_addresses().iter().any(|local_addresses| {
+            local_addresses.segments()[NETWORK] == client.segments()[NETWORK]
+        })
 }
 
 /// Returns this host's IPv6 addresses.
@@ -204,7 +207,8 @@ mod tests {
         }
         assert!(own_addresses().contains(&Ipv6Addr::LOCALHOST));
         let external = Peer::External("[2001:db8::7]:4000".parse().unwrap());
-        let check_access = |open| check(external, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
+        let check_access =
+            |open| check(external, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
         assert!(matches!(check_access(true), ApiError::ExternalNetwork { .. }));
         assert!(matches!(check_access(false), ApiError::AccessDenied { .. }));
         // Users can log in from another host, but not from the internet.

@@ -87,6 +87,7 @@ fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
 
 fn has_new_pattern(app: &App) -> bool {
     let patterns = app.constraints.iter();
-    let patterns = patterns.filter(|constraint| matches!(constraint.operator, Operator::Like | Operator::Unlike));
+    let patterns = patterns
+        .filter(|constraint| matches!(constraint.operator, Operator::Like | Operator::Unlike));
     patterns.filter_map(|constraint| constraint.value.as_deref()).any(needs_ascii_classes)
 }

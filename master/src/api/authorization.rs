@@ -106,7 +106,7 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     if let Command::ChangeUser { name, change } = command {
         let self_service = match change {
             UserChange::PutToken { .. } | UserChange::RemoveToken { .. } => true,
-            UserChange::Put { rights, .. } => rights.is_none(),
+            UserChange::Put { permissions: rights, .. } => rights.is_none(),
             UserChange::Remove => false,
         };
         return match *name == login.name && self_service {
@@ -179,7 +179,8 @@ fn names_task(target: &RouteMatch) -> bool {
 /// Returns the path of the resource that a request targets.
 fn target_path(target: &RouteMatch) -> String {
     let text = target.params.text(0);
-    let path_contains = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
+    let path_contains =
+        |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
     if path_contains(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
         return format!("/{text}");
     }
@@ -202,7 +203,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     let of_instances = |ids: &[InstanceId]| {
         let app = |id: &InstanceId| {
             let instance_app = state.instances.get(id).map(|instance| &instance.app_id);
-            let app = instance_app.or_else(|| state.kept.get(id).map(|retained| &retained.app_id));
+            let app = instance_app
+                .or_else(|| state.retained_data.get(id).map(|retained| &retained.app_id));
             app.map(|app| app.0.clone())
         };
         ids.iter().filter_map(app).collect()
@@ -216,7 +218,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let changed = groups.iter().filter_map(|change| match change {
                 // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
-                    let instance_app = state.group(id).is_some_and(|g| g.dependencies == *dependencies);
+                    let instance_app =
+                        state.group(id).is_some_and(|g| g.dependencies == *dependencies);
                     (!instance_app).then(|| id.0.clone())
                 }
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
@@ -238,9 +241,11 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         | Command::RollBack { id, .. } => of_deployment(id),
         Command::RemoveSecret { name } => vec![name.clone()],
         Command::PutJob { job, .. } => {
-            let instance_app = state.jobs.get(&job.name).map(|instance_app| secrets(&instance_app.job.app));
+            let instance_app =
+                state.jobs.get(&job.name).map(|instance_app| secrets(&instance_app.job.app));
             let instance_app = instance_app.unwrap_or_default();
-            let fresh = secrets(&job.app).into_iter().filter(|secret| !instance_app.contains(secret));
+            let fresh =
+                secrets(&job.app).into_iter().filter(|secret| !instance_app.contains(secret));
             [job.name.path().0].into_iter().chain(fresh).collect()
         }
         Command::RemoveJob { name }
@@ -268,7 +273,10 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     };
     let existing_secrets = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
     let existing_secrets = existing_secrets.unwrap_or_default();
-    let new_secrets = definition.into_iter().flat_map(secrets).filter(|secret| !existing_secrets.contains(secret));
+    let new_secrets = definition
+        .into_iter()
+        .flat_map(secrets)
+        .filter(|secret| !existing_secrets.contains(secret));
     [change.app_id().0.clone()].into_iter().chain(new_secrets).collect()
 }
 

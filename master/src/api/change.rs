@@ -101,7 +101,11 @@ pub(crate) async fn stay_stopped(
     apps: impl IntoIterator<Item = AppId>,
 ) -> Result<(), ApiError> {
     for app_id in apps {
-        if call.api().store.read(|state| state.apps.get(&app_id).is_some_and(|app| app.sleeps)) {
+        if call
+            .api()
+            .store
+            .read(|state| state.apps.get(&app_id).is_some_and(|app| app.scaled_to_zero))
+        {
             commit(call, Command::StayStopped { app_id }).await?;
         }
     }
@@ -119,7 +123,8 @@ pub(crate) async fn wipe(
     }
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let stopping = state.instances.values().filter(|i| removed(&i.app_id)).map(|i| &i.id);
-        let retained = state.kept.iter().filter(|(_, data)| removed(&data.app_id)).map(|(id, _)| id);
+        let retained =
+            state.retained_data.iter().filter(|(_, data)| removed(&data.app_id)).map(|(id, _)| id);
         stopping.chain(retained).cloned().collect()
     });
     for ids in ids.chunks(INSTANCES_PER_COMMAND_MAX) {

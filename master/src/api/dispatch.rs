@@ -69,7 +69,8 @@ async fn handle_request(
     let method = request.method().clone();
     let path = request.uri().path().to_string();
     let headers = request.headers().clone();
-    let passed_on = request.extensions().get::<Origin>().is_some_and(|o| o.aim.is_some());
+    let passed_on =
+        request.extensions().get::<Origin>().is_some_and(|o| o.forward_target.is_some());
     let outcome = admit(shared.clone(), request).await;
     let mut response = outcome.unwrap_or_else(|error| error.reply());
     let status = response.status();
@@ -96,7 +97,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {
         return Ok(response);
     }
-    let Origin { peer, user, aim: forward_target, .. } = origin;
+    let Origin { peer, user, forward_target, .. } = origin;
     let meant = web_ui::strip_api_prefix(request.uri());
     let by_page = meant.is_some();
     if let Some(meant) = meant {
@@ -147,7 +148,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         api_override: None,
         peer,
         principal: who,
-        forward_target: forward_target,
+        forward_target,
         query: Query::of(&parts.uri),
         path: parts.uri.path().to_string(),
         uri: origin_form(parts.uri),

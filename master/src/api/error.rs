@@ -337,7 +337,8 @@ impl ApiError {
             ApiError::AccessDenied { .. }
             | ApiError::UntrustedLocal { .. }
             | ApiError::InvalidCredentials => {
-                let challenge = HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
+                let challenge =
+                    HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
                 response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
             }
             ApiError::TooManyLogins { seconds } => {

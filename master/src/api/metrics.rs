@@ -126,15 +126,11 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
 
 /// Writes the metrics of this host and its apps.
 fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
-    let host = &measured.machine;
+    let host = &measured.host;
     out.metric("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", host.cpus);
     for (name, help, value) in [
         ("memory_bytes", "Total memory of this host.", host.memory_bytes),
-        (
-            "memory_available_bytes",
-            "Memory available to processes.",
-            host.memory_available_bytes,
-        ),
+        ("memory_available_bytes", "Memory available to processes.", host.memory_available_bytes),
         ("disk_bytes", "Size of the disk that holds this node's data.", host.disk_bytes),
         (
             "disk_free_bytes",
@@ -173,7 +169,7 @@ fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
         let (tasks, busy, memory) = apps.entry(&task.app).or_default();
         (*tasks, *busy, *memory) = (*tasks + 1, *busy + task.busy_ms, *memory + task.memory_bytes);
     }
-    for (app, busy) in &measured.ended_busy_ms {
+    for (app, busy) in &measured.exited_busy_ms {
         apps.entry(app).or_default().1 += busy;
     }
     let mut each = |name: &str, kind: &str, help: &str, value: &dyn Fn(&(u64, u64, u64)) -> f64| {
@@ -271,7 +267,11 @@ fn cluster_metrics(out: &mut PrometheusText, state: &State) {
     out.head("bramble_machines", "gauge", "Number of nodes by state.");
     let drained = |agent: &AgentId| state.draining.contains_key(agent);
     let unreachable = state.agents.values().filter(|agent| !agent.reachable).count();
-    let closed = state.agents.values().filter(|candidate| candidate.reachable && drained(&candidate.id)).count();
+    let closed = state
+        .agents
+        .values()
+        .filter(|candidate| candidate.reachable && drained(&candidate.id))
+        .count();
     let connected = state.agents.len() - unreachable - closed;
     for (name, count) in [("connected", connected), ("away", unreachable), ("drained", closed)] {
         out.value("bramble_machines", &[("state", name)], count);

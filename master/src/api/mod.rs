@@ -80,7 +80,7 @@ pub struct ApiConfig {
     /// internet, and a user who set no address did not intend to expose the API to them.
     pub open_to_external: bool,
     /// The local users that may use the API without `open_api`.
-    pub locals: LocalAccess,
+    pub local_access: LocalAccess,
     /// The node's name, as shown in the leader's address.
     pub hostname: String,
     /// Default name for container networks that are defined without a name
@@ -187,8 +187,9 @@ impl Api {
     /// Returns why the cluster has rejected this node, if it has. A master can also learn of its
     /// removal from its own log.
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {
-        let local_id = self.roster.as_ref().map(|roster| &roster.own);
-        let removed = self.store.read(|s| local_id.is_some_and(|local_id| s.removed.contains_key(local_id)));
+        let local_id = self.roster.as_ref().map(|roster| &roster.node_id);
+        let removed =
+            self.store.read(|s| local_id.is_some_and(|local_id| s.removed.contains_key(local_id)));
         (*self.dismissal.borrow()).or(removed.then_some(Dismissal::Removed))
     }
 }

@@ -25,7 +25,8 @@ const ROUNDS_MAX: u32 = 20_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub cluster_id: String,
-    pub made_at: Time,
+    #[serde(rename = "made_at")]
+    pub created_at: Time,
     pub index: u64,
     pub bramble: String,
 }
@@ -86,7 +87,7 @@ impl File {
 /// Returns the associated data of an encrypted body, so that decryption fails with a different
 /// header.
 fn context(header: &Header) -> [String; 5] {
-    let Header { cluster_id, made_at, index, bramble } = header;
+    let Header { cluster_id, created_at: made_at, index, bramble } = header;
     [MAGIC.into(), cluster_id.clone(), made_at.0.to_string(), index.to_string(), bramble.clone()]
 }
 
@@ -94,7 +95,7 @@ fn context(header: &Header) -> [String; 5] {
 pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
     let header = Header {
         cluster_id: backup.cluster_id.clone(),
-        made_at: backup.made_at,
+        created_at: backup.created_at,
         index: backup.index,
         bramble: backup.bramble.clone(),
     };
@@ -162,12 +163,12 @@ mod tests {
         let secret = |text: &str| Some(Secret::new(text.as_bytes().to_vec()));
         Backup {
             cluster_id: "c1".into(),
-            made_at: Time(7),
+            created_at: Time(7),
             index: 9,
             bramble: "0.1.0".into(),
             snapshot: vec![1, 2, 3],
-            authority_key: secret("authority"),
-            authority_certificate: vec![4],
+            ca_key: secret("authority"),
+            ca_certificate: vec![4],
             join_token: secret("token"),
             data_key: secret("open sesame"),
         }
@@ -216,7 +217,10 @@ mod tests {
         let plaintext = write(&backup()).expect("writes");
         assert!(matches!(open(b"junk", None), Err(BackupError::NotABackup)));
         assert!(matches!(open(&[], None), Err(BackupError::NotABackup)));
-        assert!(matches!(open(&plaintext[..plaintext.len() / 2], None), Err(BackupError::NotABackup)));
+        assert!(matches!(
+            open(&plaintext[..plaintext.len() / 2], None),
+            Err(BackupError::NotABackup)
+        ));
         let mut file = File::read(&plaintext).expect("reads");
         file.body[3] ^= 1;
         let damaged = file.encode().expect("encodes");
@@ -237,10 +241,10 @@ mod tests {
         let expected = backup();
         assert_eq!(opened.snapshot, expected.snapshot);
         assert_eq!(opened.data_key, expected.data_key);
-        assert_eq!(opened.authority_key, expected.authority_key);
-        assert_eq!(opened.authority_certificate, expected.authority_certificate);
+        assert_eq!(opened.ca_key, expected.ca_key);
+        assert_eq!(opened.ca_certificate, expected.ca_certificate);
         assert_eq!(opened.join_token, expected.join_token);
-        assert_eq!((opened.cluster_id, opened.made_at, opened.index), ("c1".into(), Time(7), 9));
+        assert_eq!((opened.cluster_id, opened.created_at, opened.index), ("c1".into(), Time(7), 9));
     }
 }
 

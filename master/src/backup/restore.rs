@@ -40,8 +40,8 @@ pub async fn restore(
     backup: Backup,
     clock: Time,
 ) -> Result<Restored, BackupError> {
-    let authority_key = backup.authority_key.ok_or(BackupError::Missing("CA key"))?;
-    let ca = ClusterCa::from_parts(&authority_key, backup.authority_certificate)?;
+    let authority_key = backup.ca_key.ok_or(BackupError::Missing("CA key"))?;
+    let ca = ClusterCa::from_parts(&authority_key, backup.ca_certificate)?;
     let token = backup.join_token.ok_or(BackupError::Missing("join token"))?;
     let token: JoinToken = String::from_utf8_lossy(token.expose()).parse()?;
     let image = StateSnapshot::decode(&backup.snapshot)?;
@@ -139,7 +139,7 @@ mod tests {
                 store: store.clone(),
                 propose: consensus.clone(),
                 vault: vault.clone(),
-                bootstrap_keys: bootstrap_keys,
+                bootstrap_keys,
                 peers: None,
             };
             let authority = Arc::new(authority);
@@ -148,16 +148,20 @@ mod tests {
 
         async fn found(&self) {
             let bootstrap_keys = self.authority.bootstrap_keys.as_ref().expect("a founder");
-            let bootstrap_node = bootstrap_keys.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
+            let bootstrap_node =
+                bootstrap_keys.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
             let cluster = bootstrap_keys.cluster(&self.cluster_id);
-            self.consensus.propose(Command::Found { cluster, founder: bootstrap_node }).await.expect("commits");
+            self.consensus
+                .propose(Command::Bootstrap { cluster, bootstrap_node })
+                .await
+                .expect("commits");
         }
 
         /// Waits until the cluster CA is stored in the state.
         async fn provide(&self) {
             let mut changes = self.store.watch();
             let is_present =
-                |state: &State| state.cluster.as_ref().is_some_and(|c| c.authority.is_some());
+                |state: &State| state.cluster.as_ref().is_some_and(|c| c.ca_key.is_some());
             let provided = async {
                 while !self.store.read(is_present) {
                     changes.changed().await.expect("the store lives");
@@ -173,7 +177,7 @@ mod tests {
             let backups = Backups {
                 consensus: self.consensus.clone(),
                 vault: self.vault.clone(),
-                authority: self.authority.clone(),
+                ca: self.authority.clone(),
             };
             backups.make().expect("makes")
         }
@@ -225,10 +229,10 @@ mod tests {
         let plaintext = old.backup().await;
         old.consensus.shutdown().await;
         let take: [fn(&mut Backup); 4] = [
-            |backup| drop(backup.authority_key.take()),
+            |backup| drop(backup.ca_key.take()),
             |backup| drop(backup.join_token.take()),
             |backup| backup.snapshot.truncate(9),
-            |backup| backup.authority_certificate.clear(),
+            |backup| backup.ca_certificate.clear(),
         ];
         for (n, take) in take.into_iter().enumerate() {
             let at = dir.path().join(n.to_string());

@@ -277,7 +277,9 @@ impl Disk {
                 pairs
             }
             #[cfg(feature = "simulation")]
-            DiskBackend::Memory(fake_disk) => super::simulated::Pairs::Memory(fake_disk.scan(from, to)),
+            DiskBackend::Memory(fake_disk) => {
+                super::simulated::Pairs::Memory(fake_disk.scan(from, to))
+            }
         }
     }
 

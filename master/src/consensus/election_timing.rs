@@ -157,7 +157,11 @@ mod tests {
         for (name, observations) in cases {
             let mut weather = ElectionTiming::new(start, 1);
             for (ms, term, has_leader, expected) in observations {
-                assert_eq!(weather.observe(at(*ms), *term, *has_leader), *expected, "{name} at {ms}");
+                assert_eq!(
+                    weather.observe(at(*ms), *term, *has_leader),
+                    *expected,
+                    "{name} at {ms}"
+                );
             }
         }
         let mut restarted = ElectionTiming::new(start, 0);

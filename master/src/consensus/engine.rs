@@ -98,16 +98,16 @@ impl EngineParts {
         let elector = RequestHandler {
             raft: raft.clone(),
             log: log.clone(),
-            standing: election_state.clone(),
+            election_state: election_state.clone(),
             lease: timing.map(|timing| timing.lease),
             space: self.space.clone(),
         };
         let candidacy = timing.map(|timing| Candidacy {
-            own: self.id,
+            raft_id: self.id,
             raft: raft.clone(),
             log,
             peers,
-            standing: election_state,
+            election_state,
             timing,
         });
         let election_state = candidacy.map(|candidacy| tokio::spawn(candidacy.run()));
@@ -146,7 +146,7 @@ impl Engine {
             raft,
             proposer,
             request_handler: elector,
-            campaigning: campaigning,
+            campaigning,
             mut batching,
             supervising,
             ..

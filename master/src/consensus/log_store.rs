@@ -88,7 +88,8 @@ impl EntryCache {
             return None;
         }
         let mut total_bytes = 0;
-        let in_range = self.0.iter().filter(|(entry, _)| (start..end).contains(&entry.log_id.index));
+        let in_range =
+            self.0.iter().filter(|(entry, _)| (start..end).contains(&entry.log_id.index));
         let within = in_range.take_while(|(_, bytes)| {
             let more = total_bytes <= budget;
             total_bytes += bytes;

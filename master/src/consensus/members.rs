@@ -102,7 +102,8 @@ async fn apply_change(
         }
         MembershipChange::Remove(node) => {
             let remove_nodes = ChangeMembers::RemoveNodes(BTreeSet::from([id(&node)?]));
-            let removal = raft.change_membership(remove_nodes, true).await.map_err(|e| reject(&e))?;
+            let removal =
+                raft.change_membership(remove_nodes, true).await.map_err(|e| reject(&e))?;
             if let Some(peers) = consensus.peers() {
                 peers.readmit(&node, removal.log_id).await;
             }

@@ -188,7 +188,7 @@ impl Consensus {
         let (leadership, leadership_seen) = watch::channel(Leadership::default());
         let (failure, failure_seen) = watch::channel(None);
         let election_state = Arc::new(ElectionState::default());
-        let Stores { disk, snapshots, store, machine: state_machine } = stores::open(&config, apply)?;
+        let Stores { disk, snapshots, store, state_machine } = stores::open(&config, apply)?;
         let parts = Arc::new(EngineParts {
             id,
             bootstraps: config.bootstraps,
@@ -196,7 +196,7 @@ impl Consensus {
             disk,
             snapshots,
             store: store.clone(),
-            state_machine: state_machine,
+            state_machine,
             peers: Arc::new(WatchedLink::new(peers)),
             election_state: election_state.clone(),
             leadership,
@@ -211,7 +211,7 @@ impl Consensus {
             engine: RwLock::new(Some(engine)),
             switching: tokio::sync::Mutex::default(),
             rounds: HeartbeatRounds::default(),
-            election_state: election_state,
+            election_state,
             leadership: leadership_seen,
             failure: failure_seen,
             lock: Mutex::new(Some(lock)),

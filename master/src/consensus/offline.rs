@@ -120,7 +120,8 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::Empty { dir: dir.clone() });
     }
     let _lock = DirLock::acquire(dir)?;
-    let Stores { disk, snapshots, mut state_machine, .. } = stores::open(config, state_machine::apply)?;
+    let Stores { disk, snapshots, mut state_machine, .. } =
+        stores::open(config, state_machine::apply)?;
     if disk.watermark().is_recovering() {
         return Err(ConsensusError::LogLost);
     }

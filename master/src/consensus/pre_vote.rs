@@ -70,11 +70,11 @@ impl ElectionState {
 
 /// Starts elections for an engine's Raft instance.
 pub(super) struct Candidacy {
-    pub own: RaftId,
+    pub raft_id: RaftId,
     pub raft: Raft,
     pub log: LogStore,
     pub peers: Arc<dyn PeerLink>,
-    pub standing: Arc<ElectionState>,
+    pub election_state: Arc<ElectionState>,
     pub timing: CampaignTiming,
 }
 
@@ -85,9 +85,11 @@ impl Candidacy {
         let mut from = Instant::now() + self.timing.lease;
         let mut wait = self.timing.random_delay(Duration::ZERO);
         loop {
-            let led_until =
-                self.standing.last_leader_contact().map(|last_contact| last_contact + self.timing.lease);
-            let since = [Some(from), led_until, self.standing.last_voted()];
+            let led_until = self
+                .election_state
+                .last_leader_contact()
+                .map(|last_contact| last_contact + self.timing.lease);
+            let since = [Some(from), led_until, self.election_state.last_voted()];
             let due = since.into_iter().flatten().max().unwrap_or(from) + wait;
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
@@ -107,17 +109,17 @@ impl Candidacy {
     }
 
     fn may_campaign(&self, metrics: &Metrics) -> bool {
-        let votes = metrics.membership_config.voter_ids().any(|voter| voter == self.own);
+        let votes = metrics.membership_config.voter_ids().any(|voter| voter == self.raft_id);
         votes
             && metrics.state != ServerState::Leader
             && !self.log.disk().watermark().is_recovering()
-            && !self.standing.abstains.load(Ordering::Relaxed)
+            && !self.election_state.abstains.load(Ordering::Relaxed)
     }
 
     /// Requests a pre-vote from every other voter, and returns whether a quorum granted it.
     async fn run_pre_vote(&self, metrics: &Metrics) -> bool {
         let quorums = metrics.membership_config.membership().get_joint_config();
-        let mut granted = BTreeSet::from([self.own]);
+        let mut granted = BTreeSet::from([self.raft_id]);
         if is_quorum(&granted, quorums) {
             return true;
         }
@@ -130,7 +132,7 @@ impl Candidacy {
             }
         };
         let voters: BTreeSet<RaftId> = quorums.iter().flatten().copied().collect();
-        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != self.own);
+        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != self.raft_id);
         let requests = others.filter(|(id, _)| voters.contains(*id));
         let mut requests: FuturesUnordered<_> =
             requests.map(|(id, peer)| self.request_pre_vote(*id, peer.id.clone(), last)).collect();
@@ -162,7 +164,7 @@ impl Candidacy {
 pub(super) struct RequestHandler {
     pub raft: Raft,
     pub log: LogStore,
-    pub standing: Arc<ElectionState>,
+    pub election_state: Arc<ElectionState>,
     /// Same as [`CampaignTiming::lease`], or `None` for a single voter.
     pub lease: Option<Duration>,
     pub space: DiskSpace,
@@ -190,11 +192,11 @@ impl RequestHandler {
             network::handle_request(&self.raft, request, |log| self.grants_pre_vote(log)).await;
         match &reply {
             RaftReply::Append(AppendEntriesResponse::HigherVote(_)) => {}
-            RaftReply::Append(_) => self.standing.record_leader_contact(),
+            RaftReply::Append(_) => self.election_state.record_leader_contact(),
             RaftReply::Snapshot(response) if Some(response.vote) == sender => {
-                self.standing.record_leader_contact()
+                self.election_state.record_leader_contact()
             }
-            RaftReply::Vote(vote) if vote.vote_granted => self.standing.record_vote(),
+            RaftReply::Vote(vote) if vote.vote_granted => self.election_state.record_vote(),
             _ => {}
         }
         reply
@@ -211,7 +213,10 @@ impl RequestHandler {
         };
         let has_leader = match state {
             ServerState::Leader => acknowledged.is_some_and(|ago| ago <= lease),
-            _ => self.standing.last_leader_contact().is_some_and(|last_contact| last_contact.elapsed() <= lease),
+            _ => self
+                .election_state
+                .last_leader_contact()
+                .is_some_and(|last_contact| last_contact.elapsed() <= lease),
         };
         !has_leader && self.log.last_log_id().is_ok_and(|local_last| candidates >= local_last)
     }

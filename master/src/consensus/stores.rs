@@ -24,7 +24,7 @@ pub(super) struct Stores {
     pub disk: Arc<Disk>,
     pub snapshots: Arc<Snapshots>,
     pub store: Arc<Store>,
-    pub machine: StateMachine,
+    pub state_machine: StateMachine,
 }
 
 /// Opens the stores. With a watermark file, damaged stores are replaced with empty stores that are
@@ -121,7 +121,7 @@ fn open_verified(
     };
     let store = Arc::new(Store::with_wall_clock(state, config.wall.clone()));
     let state_machine = StateMachine::new(store.clone(), snapshots.clone(), apply, position);
-    Ok(Stores { disk, snapshots, store, machine: state_machine })
+    Ok(Stores { disk, snapshots, store, state_machine })
 }
 
 pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> ConsensusError + use<> {

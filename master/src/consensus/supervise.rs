@@ -180,7 +180,11 @@ impl SupervisorState {
             false
         };
         let leader = metrics.current_leader.and_then(|id| {
-            metrics.membership_config.nodes().find(|(n, _)| **n == id).map(|(_, peer)| peer.id.clone())
+            metrics
+                .membership_config
+                .nodes()
+                .find(|(n, _)| **n == id)
+                .map(|(_, peer)| peer.id.clone())
         });
         Leadership { term, leader, is_leader }
     }

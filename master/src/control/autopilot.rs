@@ -24,8 +24,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     loop {
         changes.mark_unchanged();
         let masters = masters(control);
-        let (observed, single_master) = (observe_masters(control, &masters, since), masters.len() < 2);
-        if let Some(change) = autopilot::next_change(&control.own, &observed) {
+        let (observed, single_master) =
+            (observe_masters(control, &masters, since), masters.len() < 2);
+        if let Some(change) = autopilot::next_change(&control.node_id, &observed) {
             let changed = tokio::select! {
                 () = stop.cancelled() => return,
                 changed = control.membership.change(change.clone()) => changed,
@@ -78,7 +79,7 @@ fn observe_masters(
         // secrets to tasks.
         let able = caught_up && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
-            () if *id == control.own => Liveness::Ready,
+            () if *id == control.node_id => Liveness::Ready,
             () if silent >= control.voter_grace => Liveness::Gone,
             () if silent < SUSPECT_AFTER && able && control.contacts.last_contact(id).is_some() => {
                 Liveness::Ready
@@ -90,7 +91,7 @@ fn observe_masters(
         let leaves = member.is_some() && lost_logs.contains(id);
         MasterStatus {
             id: id.clone(),
-            raft_role: raft_role,
+            raft_role,
             liveness,
             admitted: admitted.contains(id) && !leaves,
         }

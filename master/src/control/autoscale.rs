@@ -81,7 +81,7 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
 /// with jobs; older gateways neither count nor hold connections.
 fn all_can_wake(control: &Control) -> bool {
     control.store.read(|state| state.level >= level::JOBS)
-        && control.offers.current().iter().all(|offer| offer.knows_jobs)
+        && control.offers.current().iter().all(|offer| offer.supports_jobs)
 }
 
 async fn evaluate(

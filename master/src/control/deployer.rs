@@ -70,8 +70,8 @@ struct UnreachableSince(BTreeMap<AgentId, Instant>);
 
 impl UnreachableSince {
     fn update(&mut self, state: &State) {
-        self.0.retain(|id, _| state.away.contains_key(id));
-        for id in state.away.keys() {
+        self.0.retain(|id, _| state.unreachable_since.contains_key(id));
+        for id in state.unreachable_since.keys() {
             if !self.0.contains_key(id) {
                 self.0.insert(id.clone(), Instant::now());
             }
@@ -92,7 +92,11 @@ impl UnreachableSince {
 }
 
 /// Computes the commands that are due: first for deployments, then for apps outside any deployment.
-fn reconcile(control: &Control, judges_from: Instant, unreachable: &mut UnreachableSince) -> DeployPass {
+fn reconcile(
+    control: &Control,
+    judges_from: Instant,
+    unreachable: &mut UnreachableSince,
+) -> DeployPass {
     let until_judging = judges_from.saturating_duration_since(Instant::now());
     control.store.read(|state| {
         // Use the clock, because a deadline may pass while no entry is applied.

@@ -9,13 +9,13 @@ use std::sync::{Mutex, PoisonError};
 #[derive(Default)]
 pub struct LoopDiagnostics {
     /// Results of the last scheduling pass for apps that are still pending. Read by `/v2/queue`.
-    refusals: Mutex<BTreeMap<AppId, QueueEntry>>,
+    pending_apps: Mutex<BTreeMap<AppId, QueueEntry>>,
     metric_errors: Mutex<BTreeMap<AppId, String>>,
 }
 
 impl AppDiagnostics for LoopDiagnostics {
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+        self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
     }
 
     fn metric_error(&self, app_id: &AppId) -> Option<String> {
@@ -26,7 +26,7 @@ impl AppDiagnostics for LoopDiagnostics {
 impl LoopDiagnostics {
     /// Records the declined offers of this pass, and drops apps that are no longer pending.
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
-        let mut entries = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fresh: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
         for unplaced in &placement.refused {
             let earlier = entries.remove(&unplaced.app_id);

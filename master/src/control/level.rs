@@ -45,6 +45,6 @@ fn all_support_level(control: &Control, state: &State) -> bool {
     let others: BTreeSet<&NodeId> = masters.map(|node| &node.id).collect();
     others
         .into_iter()
-        .filter(|id| **id != control.own)
+        .filter(|id| **id != control.node_id)
         .all(|id| control.contacts.level(id) >= LEVEL)
 }

@@ -48,9 +48,11 @@ pub(super) fn load(
     let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     let was_asked = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
     let desired = || state.instances_of(app).filter(|candidate| candidate.goal == Goal::Running);
-    let complete =
-        desired().filter_map(|candidate| candidate.task.as_ref()).all(|task| was_asked(&task.agent_id));
-    let mut started = desired().filter_map(|candidate| state.app_of(candidate).zip(candidate.task.as_ref()));
+    let complete = desired()
+        .filter_map(|candidate| candidate.task.as_ref())
+        .all(|task| was_asked(&task.agent_id));
+    let mut started =
+        desired().filter_map(|candidate| state.app_of(candidate).zip(candidate.task.as_ref()));
     let busy = !started.any(|(app, task)| app.is_ready(task));
     let mut load = Load { running, complete, busy, ..Load::default() };
     let (mut requests, mut waited_ms) = (0.0, 0.0);
@@ -75,8 +77,8 @@ pub(super) fn load(
             continue;
         };
         load.rate += responses as f64 / seconds;
-        let under_way = |total: u64| total.saturating_sub(old.under_way_ms.unwrap_or(0));
-        load.concurrency += new.under_way_ms.map_or(ms, under_way) as f64 / 1000.0 / seconds;
+        let under_way = |total: u64| total.saturating_sub(old.in_flight_ms.unwrap_or(0));
+        load.concurrency += new.in_flight_ms.map_or(ms, under_way) as f64 / 1000.0 / seconds;
         requests += responses as f64;
         waited_ms += ms as f64;
         for task in now.tasks.iter().filter(|task| task.app == *app) {
@@ -92,8 +94,9 @@ pub(super) fn load(
     }
     // Cap the CPU usage of new tasks at the average of the others.
     let usual = settled.iter().sum::<f64>() / settled.len().max(1) as f64;
-    let used =
-        settled.iter().chain(fresh.iter().map(|sample| if *sample > usual { &usual } else { sample }));
+    let used = settled
+        .iter()
+        .chain(fresh.iter().map(|sample| if *sample > usual { &usual } else { sample }));
     if let Some(record) = state.apps.get(app) {
         let allocated = record.app.resources;
         load.cpu_percent = percent(used.sum(), allocated.cpus_milli);
@@ -131,7 +134,7 @@ mod tests {
         let after = |ms: u64| {
             let used =
                 TaskUsage { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
-            let waiting = AppTraffic { under_way_ms: Some(8 * ms), ..AppTraffic::default() };
+            let waiting = AppTraffic { in_flight_ms: Some(8 * ms), ..AppTraffic::default() };
             let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
             let measured = UsageReport { tasks, traffic, ..UsageReport::default() };
             [(AgentId::new(agent), started_at + Duration::from_millis(ms), Some(measured))]

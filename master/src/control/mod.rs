@@ -37,7 +37,7 @@ pub struct Control {
     /// Whether to rebalance tasks onto recently joined agents.
     pub rebalance: bool,
     /// This master's id.
-    pub own: NodeId,
+    pub node_id: NodeId,
     pub membership: Arc<dyn Membership>,
     pub contacts: Arc<dyn PeerContacts>,
     /// How long a voter may be unreachable before another master replaces it.

@@ -57,7 +57,7 @@ struct CertificateCache {
 }
 
 struct Issued {
-    authority: u64,
+    ca_version: u64,
     names: Vec<String>,
     at_ms: u64,
     certificate: Secret,
@@ -140,8 +140,9 @@ impl Certificates {
             true => dispatcher.store.read(|state| Sources::of(table, state)),
             false => Sources::default(),
         };
-        cache.current =
-            Arc::new(present.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect());
+        cache.current = Arc::new(
+            present.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect(),
+        );
         self.current.send_replace(present.into());
         cache.current.clone()
     }
@@ -193,7 +194,7 @@ impl CertificateCache {
         let (version, ca) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
         let now_ms = dispatcher.store.now().0;
         let fresh = |entry: &&Issued| {
-            entry.authority == version
+            entry.ca_version == version
                 && entry.names == names
                 && now_ms.saturating_sub(entry.at_ms) < RENEW_AFTER_MS
         };
@@ -206,7 +207,7 @@ impl CertificateCache {
             _ => ca.issue(names, seconds)?,
         };
         let issued = Issued {
-            authority: version,
+            ca_version: version,
             names: names.to_vec(),
             at_ms: now_ms,
             certificate: certificate.clone(),

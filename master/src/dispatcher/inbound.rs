@@ -93,7 +93,7 @@ async fn handle_frame(
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
-        ToMaster::Serves(number) => dispatcher.applied_tables.send_modify(|followed| {
+        ToMaster::TableApplied(number) => dispatcher.applied_tables.send_modify(|followed| {
             followed.entry(agent_id.clone()).and_modify(|current| *current = number);
         }),
         ToMaster::Statuses(statuses) => {
@@ -108,14 +108,14 @@ async fn handle_frame(
             let agent_id = agent_id.clone();
             dispatcher.propose.propose(Command::ForgetVolumes { agent_id, ids }).await?;
         }
-        ToMaster::Renew { asked_ms } => {
+        ToMaster::Renew { requested_ms: asked_ms } => {
             // If the queue is full, the pending request has the same effect.
             let _ = lease_requests.try_send(asked_ms);
         }
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
-        ToMaster::WhoHolds { inquiry, reference, digest } => {
+        ToMaster::FindHolders { request_id: inquiry, reference, digest } => {
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
-            return Ok(Some(Outbound::Frame(ToAgent::Holders { inquiry, holders })));
+            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id: inquiry, holders })));
         }
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }
@@ -140,7 +140,7 @@ mod tests {
             containers: Vec::new(),
             size: None,
             restarts: 0,
-            last_words: String::new(),
+            last_output: String::new(),
             reason: None,
         }
     }
@@ -149,12 +149,12 @@ mod tests {
     fn statuses_go_before_the_other_frames_and_keep_their_order() {
         let batch = [
             ToMaster::Statuses(vec![status(1), status(2)]),
-            ToMaster::Serves(7),
+            ToMaster::TableApplied(7),
             ToMaster::Statuses(vec![status(3)]),
             ToMaster::Resync,
         ];
         let frames = merged(batch.into_iter());
         let all = ToMaster::Statuses(vec![status(1), status(2), status(3)]);
-        assert_eq!(frames, [all, ToMaster::Serves(7), ToMaster::Resync]);
+        assert_eq!(frames, [all, ToMaster::TableApplied(7), ToMaster::Resync]);
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, mpsc};
 /// the next confirmation.
 pub(super) struct Prover {
     proof: Arc<dyn LeadershipProof>,
-    begun: AtomicU64,
+    started: AtomicU64,
     last: Mutex<ProofResult>,
 }
 
@@ -29,18 +29,18 @@ struct ProofResult {
 
 impl Prover {
     pub(super) fn new(proof: Arc<dyn LeadershipProof>) -> Self {
-        Self { proof, begun: AtomicU64::new(0), last: Mutex::default() }
+        Self { proof, started: AtomicU64::new(0), last: Mutex::default() }
     }
 
     /// Returns whether this master is the leader, according to a confirmation that started after
     /// this call.
     pub(super) async fn prove(&self) -> bool {
-        let requested_at = self.begun.load(Ordering::SeqCst);
+        let requested_at = self.started.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if last.number > requested_at {
             return last.is_leader;
         }
-        let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
         let is_leader = self.proof.prove().await;
         *last = ProofResult { number, is_leader };
         is_leader
@@ -57,9 +57,11 @@ pub(super) async fn grant(
     while let Some(asked_ms) = requests.recv().await {
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
-        let is_reachable = || dispatcher.store.read(|state| !state.away.contains_key(agent_id));
+        let is_reachable =
+            || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
         if dispatcher.prover.prove().await && is_reachable() {
-            let lease = Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms: LEASE_MS });
+            let lease =
+                Outbound::Frame(ToAgent::Lease { requested_ms: asked_ms, ttl_ms: LEASE_MS });
             if outbox.send(lease).await.is_err() {
                 return;
             }
@@ -110,7 +112,7 @@ mod tests {
         {
             let mut state = State::default();
             if is_away {
-                state.away.insert(agent_id.clone(), Time(1));
+                state.unreachable_since.insert(agent_id.clone(), Time(1));
             }
             let store = Arc::new(Store::new(state));
             let key = NodeKey::generate().expect("a key");
@@ -132,7 +134,7 @@ mod tests {
             let granting = grant(&dispatcher, &agent_id, requests_rx, outbox);
             assert!(granting.now_or_never().is_none(), "it ends with the session");
             let lease = match inbox.try_recv() {
-                Ok(Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms })) => {
+                Ok(Outbound::Frame(ToAgent::Lease { requested_ms: asked_ms, ttl_ms })) => {
                     Some((asked_ms, ttl_ms))
                 }
                 _ => None,

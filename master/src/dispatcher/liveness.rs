@@ -110,7 +110,8 @@ impl Dispatcher {
     /// Updates the last contact and session status of every agent that is not already unreachable.
     fn poll_sessions(&self, watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) {
         let expected: BTreeSet<AgentId> = self.store.read(|state| {
-            let reachable = state.agents.keys().filter(|id| !state.away.contains_key(*id));
+            let reachable =
+                state.agents.keys().filter(|id| !state.unreachable_since.contains_key(*id));
             reachable.cloned().collect()
         });
         watched.retain(|id, _| expected.contains(id));
@@ -228,7 +229,8 @@ impl Dispatcher {
     fn reconnected_agents(&self) -> Vec<AgentId> {
         let sessions = self.sessions();
         self.store.read(|state| {
-            let unreachable = state.away.keys().filter(|id| sessions.contains_key(*id));
+            let unreachable =
+                state.unreachable_since.keys().filter(|id| sessions.contains_key(*id));
             unreachable.cloned().collect()
         })
     }
@@ -291,7 +293,7 @@ mod tests {
 
     fn watched(last_contact: Instant, absent: Option<Instant>) -> AgentLiveness {
         AgentLiveness {
-            last_contact: last_contact,
+            last_contact,
             packets: 1,
             disconnected_at: absent,
             next_probe_at: None,

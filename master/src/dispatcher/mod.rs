@@ -104,11 +104,11 @@ pub struct Dispatcher {
     directory: Arc<Directory>,
     callers: Arc<Callers>,
     /// Issues new certificates for agents.
-    authority: Option<Arc<Authority>>,
+    ca: Option<Arc<Authority>>,
     /// Links for probing silent agents, and for requests to masters that run no agent.
     links: Option<Arc<Links>>,
     /// This master's node id. The local agent does not need to be monitored.
-    own: Option<NodeId>,
+    node_id: Option<NodeId>,
     sessions: Mutex<BTreeMap<AgentId, Session>>,
     /// Agents that closed their last session intentionally.
     left: Mutex<BTreeSet<AgentId>>,
@@ -158,9 +158,9 @@ impl Dispatcher {
             leadership,
             directory,
             callers: Arc::default(),
-            authority: None,
+            ca: None,
             links: None,
-            own: None,
+            node_id: None,
             sessions,
             left: Mutex::default(),
             next_session,
@@ -170,13 +170,13 @@ impl Dispatcher {
 
     /// Sets the CA that renews agent certificates, and the shared registry of incoming links.
     pub fn with_authority(mut self, authority: Arc<Authority>, callers: Arc<Callers>) -> Self {
-        (self.authority, self.callers) = (Some(authority), callers);
+        (self.ca, self.callers) = (Some(authority), callers);
         self
     }
 
     /// Probes silent agents over these links, as the master on node `local_id`.
     pub fn with_links(mut self, links: Arc<Links>, local_id: NodeId) -> Self {
-        (self.links, self.own) = (Some(links), Some(local_id));
+        (self.links, self.node_id) = (Some(links), Some(local_id));
         self
     }
 
@@ -212,7 +212,7 @@ impl Dispatcher {
     }
 
     fn is_own(&self, agent_id: &AgentId) -> bool {
-        self.own.as_ref().is_some_and(|local_id| local_id.as_str() == agent_id.as_str())
+        self.node_id.as_ref().is_some_and(|local_id| local_id.as_str() == agent_id.as_str())
     }
 
     fn left(&self) -> MutexGuard<'_, BTreeSet<AgentId>> {
@@ -237,7 +237,7 @@ impl Dispatcher {
 
     fn certify(&self, agent_id: &AgentId) -> Result<(Vec<u8>, Vec<u8>), String> {
         let node_id = NodeId::new(agent_id.as_str());
-        let authority = self.authority.as_ref().ok_or("the CA is not available on this master")?;
+        let authority = self.ca.as_ref().ok_or("the CA is not available on this master")?;
         authority.certify(&node_id).map_err(|error| error.to_string())
     }
 
@@ -416,7 +416,8 @@ impl Dispatcher {
     fn without_session(&self, id: &AgentId) -> Option<(&Arc<Links>, NodeId)> {
         let node_id = NodeId::new(id.as_str());
         let role = self.store.read(|state| state.nodes.get(&node_id).map(|node| node.role));
-        let serves_streams = role == Some(NodeRole::Master) || self.own.as_ref() == Some(&node_id);
+        let serves_streams =
+            role == Some(NodeRole::Master) || self.node_id.as_ref() == Some(&node_id);
         let links = self.links.as_ref().filter(|_| serves_streams)?;
         Some((links, node_id))
     }

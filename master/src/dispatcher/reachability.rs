@@ -27,9 +27,12 @@ pub(super) enum Reachability {
 }
 
 /// Combines this master's probe result (`direct`) with the results from other nodes.
-pub(super) fn combine_probes(direct: NodeProbeResult, neighbours: &[NodeProbeResult]) -> Reachability {
+pub(super) fn combine_probes(
+    direct: NodeProbeResult,
+    neighbours: &[NodeProbeResult],
+) -> Reachability {
     let is_alive = |result: &NodeProbeResult| {
-        matches!(result, NodeProbeResult::Here | NodeProbeResult::MachineOnly)
+        matches!(result, NodeProbeResult::Reachable | NodeProbeResult::HostOnly)
     };
     if is_alive(&direct) || neighbours.iter().any(is_alive) {
         return Reachability::Alive;
@@ -72,7 +75,7 @@ impl Dispatcher {
     fn neighbours(&self, silent: &AgentId, observation: &NodeObservation) -> Vec<AgentId> {
         let is_other_host = |id: &AgentId| {
             let node_id = NodeId::new(id.as_str());
-            let local = self.own.as_ref().is_some_and(|local| *local == node_id);
+            let local = self.node_id.as_ref().is_some_and(|local| *local == node_id);
             let addresses = self.directory.addresses(&node_id);
             let same = addresses.first().is_some_and(|a| {
                 observation.addresses.first().is_some_and(|silent| silent.ip() == a.ip())
@@ -110,10 +113,10 @@ mod tests {
         let rows = [
             (Silent, vec![Silent, Silent], Reachability::Down),
             (Silent, vec![Silent, Unknown], Reachability::Down),
-            (Silent, vec![Silent, Here], Reachability::Alive),
-            (Silent, vec![MachineOnly], Reachability::Alive),
-            (Here, vec![Silent], Reachability::Alive),
-            (MachineOnly, vec![], Reachability::Alive),
+            (Silent, vec![Silent, Reachable], Reachability::Alive),
+            (Silent, vec![HostOnly], Reachability::Alive),
+            (Reachable, vec![Silent], Reachability::Alive),
+            (HostOnly, vec![], Reachability::Alive),
             (Silent, vec![], Reachability::Unconfirmed),
             (Silent, vec![Unknown], Reachability::Unconfirmed),
             (Unknown, vec![], Reachability::Unconfirmed),

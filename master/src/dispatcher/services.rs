@@ -30,7 +30,7 @@ struct CachedTable {
     number: u64,
     index: u64,
     /// The table is not rebuilt before this time.
-    lasts_until: Instant,
+    valid_until: Instant,
     /// When the table changes without a state change.
     due: Option<Instant>,
     /// Draining tasks, each with the number and build time of the first table that marked it.
@@ -77,9 +77,9 @@ impl ServiceFeed {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let (before, last, mut draining) = match latest.take() {
-            Some(cached) if now < cached.lasts_until => {
+            Some(cached) if now < cached.valid_until => {
                 let stale = cached.index != state.applied_index || cached.table.proof != proof;
-                let again = if stale { Some(cached.lasts_until) } else { cached.due };
+                let again = if stale { Some(cached.valid_until) } else { cached.due };
                 let (table, number) = (cached.table.clone(), cached.number);
                 *latest = Some(cached);
                 return CurrentTable { table, number, recheck_at: again, stale };
@@ -113,14 +113,25 @@ impl ServiceFeed {
         let pause = (now.elapsed() * REBUILD_INTERVAL_FACTOR)
             .clamp(REBUILD_INTERVAL_MIN, REBUILD_INTERVAL_MAX);
         let (lasts_until, built) = (now + pause, table.clone());
-        *latest = Some(CachedTable { table: built, number, index, lasts_until, due, draining });
+        *latest = Some(CachedTable {
+            table: built,
+            number,
+            index,
+            valid_until: lasts_until,
+            due,
+            draining,
+        });
         CurrentTable { table, number, recheck_at: due, stale: false }
     }
 }
 
 /// Returns the nodes that have a known address. The address reported by the node's agent takes
 /// precedence over the address at which masters observe the node.
-fn nodes(state: &State, masters: &[NodeObservation], local_id: Option<&NodeId>) -> Vec<NodeAddress> {
+fn nodes(
+    state: &State,
+    masters: &[NodeObservation],
+    local_id: Option<&NodeId>,
+) -> Vec<NodeAddress> {
     let observed_ip = |id: &NodeId| -> Option<IpAddr> {
         let observation = masters.iter().find(|observation| observation.node_id == *id)?;
         observation.addresses.iter().map(|address| address.ip()).find(|ip| !ip.is_loopback())
@@ -132,9 +143,10 @@ fn nodes(state: &State, masters: &[NodeObservation], local_id: Option<&NodeId>) 
             ip,
             agent: node.role != NodeRole::Master,
             master: node.role != NodeRole::Agent,
-            leads: local_id == Some(&node.id),
+            is_leader: local_id == Some(&node.id),
         })
     };
-    let is_reachable = |node: &&bramble_core::model::Node| !state.away.contains_key(&node.id.agent());
+    let is_reachable =
+        |node: &&bramble_core::model::Node| !state.unreachable_since.contains_key(&node.id.agent());
     state.nodes.values().filter(is_reachable).filter_map(address).collect()
 }

@@ -164,7 +164,7 @@ async fn hello(
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(Agent, u64, GatewayKind), DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, life: incarnation, services, serves }) = message else {
+    let Some(ToMaster::Hello { agent, incarnation, services, serves }) = message else {
         return Err(DispatchError::NoHello);
     };
     let gateway = match (services, serves) {
@@ -224,12 +224,12 @@ async fn send_updates(
                 }
             }
         }
-        let (vault, node_id) = (&dispatcher.vault, dispatcher.own.as_ref());
+        let (vault, node_id) = (&dispatcher.vault, dispatcher.node_id.as_ref());
         let time = dispatcher.store.now();
         let current_proof = proof.borrow_and_update().clone();
-        let present = dispatcher
-            .store
-            .read(|state| dispatcher.services.table(state, &told_masters, node_id, current_proof, time));
+        let present = dispatcher.store.read(|state| {
+            dispatcher.services.table(state, &told_masters, node_id, current_proof, time)
+        });
         // A task is stopped only after every gateway has stopped routing to it.
         let slowest = followed.borrow_and_update().values().min().copied();
         let (set, look_again) = {
@@ -312,6 +312,6 @@ fn members(state: &State) -> ToAgent {
 
 /// Returns the volumes that this agent has yet to remove.
 fn released_volumes(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
-    let volumes = state.given_up.get(agent_id);
+    let volumes = state.released_volumes.get(agent_id);
     volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_PER_REQUEST_MAX).cloned().collect()
 }

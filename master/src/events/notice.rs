@@ -27,7 +27,12 @@ pub struct Notice {
 
 impl Notice {
     pub(super) fn new(translated: TranslatedEvents, at: Time) -> Self {
-        Self { body: translated.body, at, deployment: translated.deployment, frame: OnceLock::new() }
+        Self {
+            body: translated.body,
+            at,
+            deployment: translated.deployment,
+            frame: OnceLock::new(),
+        }
     }
 
     /// Creates an event that does not come from the log.

@@ -93,7 +93,7 @@ impl Translator {
             Event::DeploymentCancelled { deployment, .. } => {
                 self.failed(&deployment, CANCELLED);
             }
-            Event::DeploymentUndone { deployment, reason, .. } => {
+            Event::DeploymentRolledBack { deployment, reason, .. } => {
                 self.failed(&deployment, &reason.to_string());
             }
             Event::InstanceAdded { instance_id, app_id, version } => {

@@ -26,10 +26,10 @@ pub type Ping = fn(BoxPipe) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 /// This master's connections to the other masters.
 pub struct PeerMasters {
     ping: Ping,
-    own: NodeId,
+    node_id: NodeId,
     links: Arc<Links>,
     store: Arc<Store>,
-    lead: watch::Receiver<LeaderRoute>,
+    leader_route: watch::Receiver<LeaderRoute>,
     counted: Mutex<Option<(Instant, String)>>,
 }
 
@@ -44,7 +44,14 @@ impl PeerMasters {
     ) -> Self {
         let (sender, route) = watch::channel(route_for(&local_id, &leadership.borrow()));
         tokio::spawn(follow(local_id.clone(), leadership, sender));
-        Self { ping, own: local_id, links, store, lead: route, counted: Mutex::default() }
+        Self {
+            ping,
+            node_id: local_id,
+            links,
+            store,
+            leader_route: route,
+            counted: Mutex::default(),
+        }
     }
 
     /// Pings the other masters and describes how many are reachable.
@@ -53,7 +60,7 @@ impl PeerMasters {
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             masters.map(|node| node.id.clone()).collect()
         });
-        let others = masters.iter().filter(|node| **node != self.own);
+        let others = masters.iter().filter(|node| **node != self.node_id);
         let pings = others.map(|node| async move {
             let request = async {
                 match self.open(node).await {
@@ -63,7 +70,8 @@ impl PeerMasters {
             };
             tokio::time::timeout(PING_TIMEOUT, request).await.unwrap_or(false)
         });
-        let reachable = 1 + join_all(pings).await.into_iter().filter(|responded| *responded).count();
+        let reachable =
+            1 + join_all(pings).await.into_iter().filter(|responded| *responded).count();
         no_leader_message(reachable, masters.len())
     }
 }
@@ -114,7 +122,7 @@ async fn follow(
 
 impl Masters for PeerMasters {
     fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
-        self.lead.clone()
+        self.leader_route.clone()
     }
 
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {

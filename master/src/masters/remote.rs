@@ -17,9 +17,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A non-master node's connections to the masters.
 pub struct RemoteMasters {
     links: Arc<Links>,
-    lead: watch::Receiver<LeaderRoute>,
+    leader_route: watch::Receiver<LeaderRoute>,
     verdict: watch::Receiver<Option<Dismissal>>,
-    _asking: AbortOnDropHandle<()>,
+    _poll_task: AbortOnDropHandle<()>,
 }
 
 impl RemoteMasters {
@@ -31,7 +31,7 @@ impl RemoteMasters {
         let verdict = endpoint.dismissal();
         tokio::spawn(follow(directory.clone(), verdict.clone(), sender));
         let resolver = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
-        Self { links, lead: route, verdict, _asking: resolver }
+        Self { links, leader_route: route, verdict, _poll_task: resolver }
     }
 }
 
@@ -74,7 +74,8 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
 }
 
 fn masters(directory: &Directory) -> Vec<NodeId> {
-    let observed = directory.observations().into_iter().filter(|observed| observed.role != NodeRole::Agent);
+    let observed =
+        directory.observations().into_iter().filter(|observed| observed.role != NodeRole::Agent);
     observed.map(|observed| observed.node_id).take(MASTERS_TRIED_MAX).collect()
 }
 
@@ -108,7 +109,7 @@ async fn follow(
 
 impl Masters for RemoteMasters {
     fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
-        self.lead.clone()
+        self.leader_route.clone()
     }
 
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {
@@ -116,7 +117,7 @@ impl Masters for RemoteMasters {
     }
 
     fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
-        let known_masters = match &*self.lead.borrow() {
+        let known_masters = match &*self.leader_route.borrow() {
             LeaderRoute::Masters(masters) => masters.len(),
             _ => 0,
         };

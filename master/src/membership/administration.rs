@@ -46,10 +46,10 @@ pub enum AdministrationError {
 
 /// Removes nodes and rotates the join token.
 pub struct Administration {
-    pub own: NodeId,
+    pub node_id: NodeId,
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
-    pub authority: Arc<Authority>,
+    pub ca: Arc<Authority>,
     pub membership: Arc<dyn Membership>,
     pub peers: Arc<Peers>,
     pub leadership: watch::Receiver<Leadership>,
@@ -67,7 +67,7 @@ impl Administration {
             (Err(AdministrationError::Unknown(_)), Some(removed)) => return Ok(removed),
             (found, _) => found?,
         };
-        if node_id != self.own {
+        if node_id != self.node_id {
             return self.remove_other(node_id).await;
         }
         let removed = async {
@@ -86,7 +86,7 @@ impl Administration {
     async fn remove_other(&self, node_id: NodeId) -> Result<RemovedNode, AdministrationError> {
         let leader = self.leadership.borrow().leader.clone();
         let leader = leader.ok_or(AdministrationError::NoLeader)?;
-        if leader == self.own {
+        if leader == self.node_id {
             return self.remove_as_leader(&node_id).await;
         }
         let (name, master, tasks) = self.node_summary(&node_id);
@@ -94,7 +94,7 @@ impl Administration {
         match self.peers.request(&leader, &request).await {
             // The leader closed its links to this node before it could respond.
             Err(LinkError::Dismissal { dismissal: Dismissal::Removed, .. })
-                if node_id == self.own =>
+                if node_id == self.node_id =>
             {
                 let name = name.unwrap_or_default();
                 Ok(RemovedNode { id: node_id.to_string(), name, master, tasks })
@@ -124,7 +124,7 @@ impl Administration {
         &self,
         node_id: &NodeId,
     ) -> Result<RemovedNode, AdministrationError> {
-        if *node_id == self.own {
+        if *node_id == self.node_id {
             // A leader cannot remove itself. It must transfer leadership first.
             return Err(AdministrationError::NoLeader);
         }
@@ -133,7 +133,7 @@ impl Administration {
         }
         let (node_name, master, tasks) = self.node_summary(node_id);
         let name = node_name.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
-        let (token, sealed) = self.authority.new_token().await?;
+        let (token, sealed) = self.ca.new_token().await?;
         let join_secret_sha256 = token.secret_sha256();
         let command = Command::RemoveNode {
             node_id: node_id.clone(),
@@ -152,8 +152,8 @@ impl Administration {
     pub async fn rotate_token(&self) -> Result<String, AdministrationError> {
         let leader = self.leadership.borrow().leader.clone();
         let leader = leader.ok_or(AdministrationError::NoLeader)?;
-        if leader == self.own {
-            return Ok(self.authority.rotate_token().await?.to_string());
+        if leader == self.node_id {
+            return Ok(self.ca.rotate_token().await?.to_string());
         }
         match self.peers.request(&leader, &PeerRequest::RotateToken).await {
             Ok(PeerReply::Token(token)) => {
@@ -206,7 +206,7 @@ impl Administration {
             .store
             .read(|state| state.nodes.values().filter(|node| node.role != NodeRole::Agent).count());
         if masters < 2 {
-            let last = ProposeError::Rejected(Rejection::LastMaster(self.own.clone()));
+            let last = ProposeError::Rejected(Rejection::LastMaster(self.node_id.clone()));
             return Err(last.into());
         }
         if self.membership.transfer_leadership(NEW_LEADER_TIMEOUT).await {
@@ -224,7 +224,7 @@ impl Administration {
             return Ok(());
         }
         self.membership.resume_campaigning();
-        let take = MembershipChange::SetVoters(BTreeSet::from([self.own.clone()]));
+        let take = MembershipChange::SetVoters(BTreeSet::from([self.node_id.clone()]));
         if let Err(error) = self.membership.change(take).await {
             tracing::warn!(%error, "failed to restore this master as a voter after a failed leadership transfer");
         }
@@ -244,7 +244,7 @@ impl Administration {
     async fn successor(&self) -> Option<NodeId> {
         let learners = || {
             let members = self.membership.members();
-            let others = members.into_iter().filter(|m| m.id != self.own);
+            let others = members.into_iter().filter(|m| m.id != self.node_id);
             let learners = others.filter(|m| m.raft_role == RaftRole::Learner);
             let mut candidates: Vec<_> = learners.filter_map(|m| Some((m.lag?, m.id))).collect();
             candidates.sort();
@@ -269,8 +269,9 @@ impl Administration {
     /// Waits until another master becomes the leader.
     async fn wait_for_new_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
-        let other = leadership
-            .wait_for(|current| current.leader.as_ref().is_some_and(|leader| *leader != self.own));
+        let other = leadership.wait_for(|current| {
+            current.leader.as_ref().is_some_and(|leader| *leader != self.node_id)
+        });
         matches!(tokio::time::timeout(NEW_LEADER_TIMEOUT, other).await, Ok(Ok(_)))
     }
 }

@@ -19,10 +19,10 @@ use tokio::sync::watch;
 
 /// Handles join requests.
 pub struct Admission {
-    pub own: NodeId,
+    pub node_id: NodeId,
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
-    pub authority: Arc<Authority>,
+    pub ca: Arc<Authority>,
     pub peers: Arc<Peers>,
     pub leadership: watch::Receiver<Leadership>,
     /// Whether this cluster can still be abandoned. Admitting another node makes it permanent.
@@ -43,7 +43,7 @@ impl Admission {
     async fn decide(&self, candidate: Candidate) -> Result<Admitted, Refusal> {
         let leader = self.leadership.borrow().leader.clone();
         let Some(leader) = leader else { return Err(Refusal::NotNow(NO_LEADER.into())) };
-        if leader == self.own {
+        if leader == self.node_id {
             return self.decide_as_leader(candidate).await;
         }
         match self.peers.request(&leader, &PeerRequest::Admit(candidate)).await {
@@ -100,7 +100,7 @@ impl Admission {
                 )));
             }
         };
-        let authority = self.authority.ca().map_err(|error| Refusal::NotNow(error.to_string()))?;
+        let authority = self.ca.ca().map_err(|error| Refusal::NotNow(error.to_string()))?;
         let certificate = authority
             .issue(&node.public_key, &node.id, node.role)
             .map_err(|error| Refusal::Never(error.to_string()))?;
@@ -128,8 +128,8 @@ impl Admission {
             let same = |other: &&Node| other.id != node.id && name_of(other) == node.name;
             let namesakes = state.nodes.values().filter(same).map(|other| NameConflict {
                 id: other.id.clone(),
-                connected: other.id == self.own || connected.contains(&other.id),
-                unreachable_since: state.away.get(&other.id.agent()).copied(),
+                connected: other.id == self.node_id || connected.contains(&other.id),
+                unreachable_since: state.unreachable_since.get(&other.id.agent()).copied(),
             });
             namesakes.max_by_key(|other| other.connected)
         })

@@ -70,7 +70,7 @@ impl Authority {
     pub fn ca(&self) -> Result<ClusterCa, ClusterKeysError> {
         let cluster = self.store.read(|state| state.cluster.clone());
         let cluster = cluster.ok_or(ClusterKeysError::NotBootstrapped)?;
-        let private = match (&cluster.authority, &self.bootstrap_keys) {
+        let private = match (&cluster.ca_key, &self.bootstrap_keys) {
             (Some(sealed), _) => self.vault.unseal(AUTHORITY, sealed)?,
             (None, Some(bootstrap)) => bootstrap.ca.private_key(),
             (None, None) => return Err(ClusterKeysError::NotYet),
@@ -125,7 +125,7 @@ impl Authority {
         let (is_stored, due) = self.store.read(|state| {
             let cluster = state.cluster.as_ref();
             let due = cluster.is_some_and(|cluster| cluster.rotation_due);
-            (cluster.is_some_and(|cluster| cluster.authority.is_some()), due)
+            (cluster.is_some_and(|cluster| cluster.ca_key.is_some()), due)
         });
         let settled = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
@@ -177,11 +177,14 @@ impl Authority {
         Ok((certificate, ca.certificate().to_vec()))
     }
 
-    async fn store_bootstrap_keys(&self, bootstrap: &BootstrapKeys) -> Result<(), ClusterKeysError> {
+    async fn store_bootstrap_keys(
+        &self,
+        bootstrap: &BootstrapKeys,
+    ) -> Result<(), ClusterKeysError> {
         let (key_id, sealed_ca) = self.vault.seal(AUTHORITY, &bootstrap.ca.private_key()).await?;
         let token = Secret::new(bootstrap.token.to_string().into_bytes());
         let (_, join_token) = self.vault.seal(JOIN_TOKEN, &token).await?;
-        self.propose.propose(Command::KeepAuthority { key_id, authority: sealed_ca, join_token }).await?;
+        self.propose.propose(Command::StoreCaKey { key_id, ca_key: sealed_ca, join_token }).await?;
         Ok(())
     }
 }

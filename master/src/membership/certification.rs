@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Renews this master's certificate after a CA rotation.
 pub struct Certification {
     pub store: Arc<Store>,
-    pub authority: Arc<Authority>,
+    pub ca: Arc<Authority>,
     pub peers: Arc<Peers>,
     pub endpoint: Arc<Endpoint>,
     pub leadership: watch::Receiver<Leadership>,
@@ -28,7 +28,7 @@ pub struct Certification {
 /// The trust configuration that the replicated state requires.
 struct DesiredTrust {
     ca: Vec<u8>,
-    earlier: Vec<Vec<u8>>,
+    previous: Vec<Vec<u8>>,
     masters: BTreeSet<NodeId>,
     is_member: bool,
 }
@@ -64,7 +64,7 @@ impl Certification {
         let Some(desired) = self.desired() else { return Ok(()) };
         let to_message = |error: bramble_net::EndpointError| error.to_string();
         let mut cas = vec![desired.ca.clone()];
-        cas.extend(desired.earlier);
+        cas.extend(desired.previous);
         self.endpoint.set_extra_cas(cas).map_err(to_message)?;
         self.endpoint.pin(desired.masters).map_err(to_message)?;
         let current_ca = self.endpoint.identity().map(|identity| identity.ca);
@@ -84,7 +84,7 @@ impl Certification {
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             Some(DesiredTrust {
                 ca: cluster.ca_certificate.clone(),
-                earlier: cluster.previous.clone(),
+                previous: cluster.previous.clone(),
                 masters: masters.map(|node| node.id.clone()).collect(),
                 is_member: state.nodes.contains_key(self.peers.own()),
             })
@@ -94,7 +94,7 @@ impl Certification {
     /// Issues the certificate locally if this master can sign, and otherwise requests it from the
     /// leader.
     async fn certificate(&self) -> Result<(Vec<u8>, Vec<u8>), String> {
-        let local_result = self.authority.certify(self.peers.own());
+        let local_result = self.ca.certify(self.peers.own());
         let leader = self.leadership.borrow().leader.clone();
         match (local_result, leader) {
             (Ok(certified), _) => Ok(certified),

@@ -69,7 +69,7 @@ impl PeerServer {
             tokio::spawn(async move {
                 let frame = read_frame::<RequestEnvelope<PeerRequest>>(&mut receive).await;
                 bramble_net::consume_end(&mut receive);
-                let RequestEnvelope { life: incarnation, request } = match frame {
+                let RequestEnvelope { incarnation, request } = match frame {
                     Ok(Some(frame)) => frame,
                     Err(FrameError::Codec(error)) => {
                         return server.log_decode_error(&peer, &error);
@@ -83,7 +83,7 @@ impl PeerServer {
                 }
                 let reply = server.reply(&peer, request).await;
                 let response =
-                    ResponseEnvelope { life: server.incarnation, level: LEVEL, reply };
+                    ResponseEnvelope { incarnation: server.incarnation, level: LEVEL, reply };
                 // The write fails if the peer has disconnected.
                 if write_frame(&mut send, &response).await.is_ok() {
                     let _ = send.finish();
@@ -128,10 +128,10 @@ impl PeerServer {
     async fn reply(&self, peer: &NodeId, request: PeerRequest) -> PeerReply {
         match request {
             PeerRequest::Raft(request) => PeerReply::Raft(self.consensus.handle(request).await),
-            PeerRequest::Greet { sightings } => {
+            PeerRequest::Greet { observations: sightings } => {
                 sightings.iter().for_each(|observation| self.directory.record_gossip(observation));
                 let leader = self.consensus.leadership().borrow().leader.clone();
-                PeerReply::Greeted { leader, sightings: self.directory.gossip(peer) }
+                PeerReply::Greeted { leader, observations: self.directory.gossip(peer) }
             }
             _ if self.role(peer).is_none_or(|role| role == NodeRole::Agent) => {
                 PeerReply::Refused("this master is not admitted to the cluster".into())
@@ -144,7 +144,7 @@ impl PeerServer {
             // may be far behind.
             PeerRequest::KeepCopy { id, .. } if self.has_copy(peer, &id) => PeerReply::Done,
             PeerRequest::KeepCopy { id, copy } => {
-                let command = Command::KeepDataKey { id, node_id: peer.clone(), copy };
+                let command = Command::StoreDataKey { id, node_id: peer.clone(), copy };
                 match self.consensus.propose(command).await {
                     Ok(_) => PeerReply::Done,
                     Err(error) => PeerReply::Refused(error.to_string()),
@@ -165,11 +165,11 @@ impl PeerServer {
                     Err(error) => PeerReply::Refused(error.to_string()),
                 }
             }
-            PeerRequest::RotateToken => match self.admission.authority.rotate_token().await {
+            PeerRequest::RotateToken => match self.admission.ca.rotate_token().await {
                 Ok(token) => PeerReply::Token(Secret::new(token.to_string().into_bytes())),
                 Err(error) => PeerReply::Refused(error.to_string()),
             },
-            PeerRequest::Certify => match self.admission.authority.certify(peer) {
+            PeerRequest::Certify => match self.admission.ca.certify(peer) {
                 Ok((certificate, ca)) => PeerReply::Certified { certificate, ca },
                 Err(error) => PeerReply::Refused(error.to_string()),
             },

@@ -263,7 +263,8 @@ mod tests {
         std::fs::create_dir_all(fixture.directory.path().join("master/raft")).expect("a log");
         std::fs::create_dir_all(fixture.directory.path().join("agent")).expect("a ledger");
         let other = &fixture.file.ca;
-        let certificate = other.issue(fixture.key.public_key(), &fixture.key.node_id(), NodeRole::Full);
+        let certificate =
+            other.issue(fixture.key.public_key(), &fixture.key.node_id(), NodeRole::Full);
         let certificate = certificate.expect("issues");
         let joined = Identity::new(fixture.key.clone(), certificate, other.certificate().to_vec());
         let provisional = fixture.provisional();

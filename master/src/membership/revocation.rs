@@ -20,7 +20,7 @@ pub type EndSession = Box<dyn Fn(&AgentId, Dismissal) + Send + Sync>;
 
 /// Disconnects removed nodes from this master.
 pub struct Revocation {
-    pub own: NodeId,
+    pub node_id: NodeId,
     pub store: Arc<Store>,
     pub consensus: Arc<Consensus>,
     pub membership: Arc<dyn Membership>,
@@ -41,7 +41,7 @@ impl Revocation {
             let removed: BTreeSet<NodeId> =
                 self.store.read(|state| state.removed.keys().cloned().collect());
             let notified = *verdict.borrow_and_update() == Some(Dismissal::Removed);
-            if removed.contains(&self.own) || notified {
+            if removed.contains(&self.node_id) || notified {
                 self.consensus.abstain(true);
             }
             // Masters that `recover` has removed can still form a quorum among themselves.

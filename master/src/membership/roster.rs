@@ -15,7 +15,7 @@ const ADDRESSES_SHOWN: usize = 3;
 
 /// Builds the list of masters for the API.
 pub struct Roster {
-    pub own: NodeId,
+    pub node_id: NodeId,
     pub membership: Arc<dyn Membership>,
     pub contacts: Arc<dyn PeerContacts>,
     pub directory: Arc<Directory>,
@@ -30,7 +30,7 @@ impl Roster {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
         let view = |node: &Node| {
             let member = members.iter().find(|member| member.id == node.id);
-            let is_self = node.id == self.own;
+            let is_self = node.id == self.node_id;
             let last_contact = self.contacts.last_contact(&node.id).filter(|_| !is_self);
             let addresses = self.directory.addresses_seen(&node.id);
             MasterView {

@@ -43,7 +43,7 @@ impl Authority {
             data_key: DataKey { id: drawn.id.clone(), copies },
             secrets,
             ca_certificate: ca.certificate().to_vec(),
-            authority: drawn.seal(AUTHORITY, &ca.private_key())?,
+            ca_key: drawn.seal(AUTHORITY, &ca.private_key())?,
             join_secret_sha256: token.secret_sha256(),
             join_token: drawn.seal(JOIN_TOKEN, &text)?,
         };

@@ -245,8 +245,10 @@ impl<'a> Walk<'a> {
             let group = listed.iter().any(|l| l == id || l.0.starts_with(&prefix));
             group || self.apps.iter().any(|app| app.starts_with(&prefix))
         };
-        let removed: Vec<GroupId> =
-            removed.filter(|id| is_direct(id.as_str(), group) && !is_retained(id)).cloned().collect();
+        let removed: Vec<GroupId> = removed
+            .filter(|id| is_direct(id.as_str(), group) && !is_retained(id))
+            .cloned()
+            .collect();
         self.work.groups.extend(removed.into_iter().map(GroupChange::Remove));
     }
 
@@ -285,7 +287,8 @@ pub fn scale(
     let mut work = GroupChanges::default();
     let mut broken = Vec::new();
     for (_, app) in current.apps_below(id).filter(|(_, app)| !app.is_pod()) {
-        let desired = (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
+        let desired =
+            (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
         let desired = u64::try_from(desired).unwrap_or(u64::MAX).min(INSTANCES_MAX);
         let instances = u32::try_from(desired).unwrap_or(u32::MAX);
         let scaled = App { instances, ..app.clone() };
@@ -301,7 +304,8 @@ pub fn scale(
 /// Returns the changes that restore everything below `id` to its state in `earlier`.
 pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
     let mut work = GroupChanges::default();
-    let own_entry = |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
+    let own_entry =
+        |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
     let below = |group: &Group| -> Vec<(GroupId, Vec<AppId>)> {
         let all = group.groups_below(id).map(|(id, r)| (id.clone(), r.dependencies.clone()));
         own_entry(group).into_iter().chain(all).collect()
@@ -309,7 +313,8 @@ pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
     let retained: Vec<(GroupId, Vec<AppId>)> = below(earlier);
     // Removals first: removing a group also removes its apps, and some of them may block a restored
     // path.
-    let removed_groups = below(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
+    let removed_groups =
+        below(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
     let mut removed: Vec<GroupId> = Vec::new();
     for (group, _) in removed_groups {
         if !removed.iter().any(|above| group.0.starts_with(&above.prefix())) {

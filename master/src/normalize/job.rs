@@ -59,9 +59,10 @@ pub fn job(
     let existing =
         existing(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
     // An existing job keeps its name, even if this dialect would not allow it.
-    let name = existing
-        .as_ref()
-        .map_or_else(|| read.name(dialect == Dialect::Chronos2), |existing| existing.job.name.clone());
+    let name = existing.as_ref().map_or_else(
+        || read.name(dialect == Dialect::Chronos2),
+        |existing| existing.job.name.clone(),
+    );
     let shell = read.flag("shell", true);
     let command = read.text("command");
     let arguments = read.texts("arguments");
@@ -69,12 +70,14 @@ pub fn job(
     let late_ms = read.period("epsilon", LATE_MS);
     // Runs that were due before the job was created do not count as missed, unless they are within
     // `epsilon`.
-    let retained_schedule = existing.as_ref().and_then(|record| same_schedule(record, object, dialect));
+    let retained_schedule =
+        existing.as_ref().and_then(|record| same_schedule(record, object, dialect));
     let begins = match existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
         true => now,
         false => Time(now.0.saturating_sub(late_ms.max(1))),
     };
-    let resumes = retained_schedule.is_some() && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
+    let resumes = retained_schedule.is_some()
+        && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
     let (trigger, mut next, left) = read.trigger(retained_schedule, now, begins);
     if let (Trigger::Schedule(schedule), true) = (&trigger, resumes) {
         next = next.and(schedule.next_after(now));
@@ -319,7 +322,11 @@ mod tests {
         });
         let displayed = json!(JobView::of(&existing));
         assert_eq!(displayed["schedule"], "R/2027-02-28T00:00:00.000Z/P1M");
-        let again = job(&displayed, Dialect::Native, now, |_| Some(existing.clone())).expect("a job");
-        assert_eq!((&again.job.trigger, again.next, again.left), (&existing.job.trigger, next, left));
+        let again =
+            job(&displayed, Dialect::Native, now, |_| Some(existing.clone())).expect("a job");
+        assert_eq!(
+            (&again.job.trigger, again.next, again.left),
+            (&existing.job.trigger, next, left)
+        );
     }
 }

@@ -242,8 +242,9 @@ impl<'a> Reader<'a> {
         // Jobs exported from Chronos list the same files in both fields.
         let mut all: Vec<Value> = fetch.collect();
         let uri = |entry: &Value| entry.get("uri").cloned();
-        let more: Vec<Value> =
-            uris.filter(|candidate| !all.iter().any(|other| uri(other) == uri(candidate))).collect();
+        let more: Vec<Value> = uris
+            .filter(|candidate| !all.iter().any(|other| uri(other) == uri(candidate)))
+            .collect();
         all.extend(more);
         Value::Array(all)
     }

@@ -36,8 +36,9 @@ pub(super) fn resolve(
 ) -> Networking {
     reject_conflicting_fields(update, errors);
     let (spoken, requested) = requested_networks(update, errors);
-    let networks =
-        requested.or_else(|| base.map(|b| b.networks.clone())).unwrap_or_else(|| vec![Network::Host]);
+    let networks = requested
+        .or_else(|| base.map(|b| b.networks.clone()))
+        .unwrap_or_else(|| vec![Network::Host]);
     let is_host = networks.iter().all(|n| matches!(n, Network::Host));
     let definitions = definitions(update);
     let is_canonical = spoken == NetworkSyntax::Canonical

@@ -61,8 +61,11 @@ impl Peers {
 
     async fn round(&self, endpoint: &Endpoint) {
         let masters = self.links.directory().masters();
-        let known_ids: BTreeSet<NodeId> =
-            masters.iter().filter_map(|(id, _)| id.clone()).filter(|id| *id != self.own).collect();
+        let known_ids: BTreeSet<NodeId> = masters
+            .iter()
+            .filter_map(|(id, _)| id.clone())
+            .filter(|id| *id != self.node_id)
+            .collect();
         let seeds = masters.iter().filter(|(id, _)| id.is_none()).map(|(_, address)| *address);
         let strangers = join_all(seeds.map(|address| self.identify(endpoint, address)));
         tokio::join!(join_all(known_ids.iter().map(|id| self.hello(id))), strangers);
@@ -74,7 +77,7 @@ impl Peers {
         let Ok(Ok(link)) = tokio::time::timeout(RESPONSE_TIMEOUT, dialled).await else { return };
         let Some(peer) = link.peer else { return };
         link.connection.close(0u32.into(), b"now known");
-        if peer.node_id != self.own {
+        if peer.node_id != self.node_id {
             self.links.directory().record(&peer.node_id, peer.role, address);
             self.hello(&peer.node_id).await;
         }
@@ -82,10 +85,11 @@ impl Peers {
 
     async fn hello(&self, node: &NodeId) {
         let directory = self.links.directory();
-        let request = PeerRequest::Greet { sightings: directory.gossip(node) };
+        let request = PeerRequest::Greet { observations: directory.gossip(node) };
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(node, &request)).await {
-            Ok(Ok(PeerReply::Greeted { sightings, .. })) => {
-                let others = sightings.iter().filter(|observation| observation.node_id != self.own);
+            Ok(Ok(PeerReply::Greeted { observations: sightings, .. })) => {
+                let others =
+                    sightings.iter().filter(|observation| observation.node_id != self.node_id);
                 others.for_each(|observation| directory.record_gossip(observation));
             }
             Ok(Ok(_)) => tracing::debug!(node_id = %node, "unexpected response to greeting"),

@@ -66,7 +66,7 @@ impl Peers {
         id: &str,
         bytes: &Secret,
     ) -> BTreeMap<NodeId, Sealed> {
-        let masters = others(store, &self.own);
+        let masters = others(store, &self.node_id);
         let requests = masters.into_iter().map(|node| async move {
             let request = PeerRequest::SealKey { id: id.to_string(), key: bytes.clone() };
             match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(&node, &request)).await {
@@ -109,8 +109,8 @@ impl Peers {
 
     /// Requests the data key from the leader, and falls back to the other masters.
     async fn shared_key(&self, store: &Store, leader: Option<&NodeId>) -> Option<(String, Secret)> {
-        let masters = others(store, &self.own);
-        let first = leader.filter(|id| **id != self.own).into_iter();
+        let masters = others(store, &self.node_id);
+        let first = leader.filter(|id| **id != self.node_id).into_iter();
         for node in first.chain(masters.iter().filter(|id| Some(*id) != leader)) {
             let request = self.request(node, &PeerRequest::DataKey);
             match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
@@ -135,9 +135,9 @@ impl Peers {
         copy: Sealed,
     ) -> Result<(), String> {
         let leader = leader.ok_or("there is no leader")?;
-        if leader == self.own {
-            let node_id = self.own.clone();
-            let command = Command::KeepDataKey { id, node_id, copy };
+        if leader == self.node_id {
+            let node_id = self.node_id.clone();
+            let command = Command::StoreDataKey { id, node_id, copy };
             return propose.propose(command).await.map(drop).map_err(|error| error.to_string());
         }
         let request = PeerRequest::KeepCopy { id, copy };

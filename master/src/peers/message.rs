@@ -13,7 +13,8 @@ pub enum PeerRequest {
     Raft(RaftRequest),
     /// The sender introduces itself and lists the nodes that it has seen.
     Greet {
-        sightings: Vec<NodeObservation>,
+        #[serde(rename = "sightings")]
+        observations: Vec<NodeObservation>,
     },
     /// Requests the cluster's data key, so that the sender can make its own copy.
     DataKey,
@@ -42,14 +43,16 @@ pub enum PeerRequest {
 /// A request with the sender's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RequestEnvelope<R> {
-    pub life: u64,
+    #[serde(rename = "life")]
+    pub incarnation: u64,
     pub request: R,
 }
 
 /// A response with the responder's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ResponseEnvelope {
-    pub life: u64,
+    #[serde(rename = "life")]
+    pub incarnation: u64,
     /// The responder's feature level. See `core::level`.
     #[serde(default)]
     pub level: u32,
@@ -61,7 +64,8 @@ pub enum PeerReply {
     Raft(RaftReply),
     Greeted {
         leader: Option<NodeId>,
-        sightings: Vec<NodeObservation>,
+        #[serde(rename = "sightings")]
+        observations: Vec<NodeObservation>,
     },
     /// The data key with its id, or `None` if there is no data key yet.
     DataKey(Option<(String, Secret)>),

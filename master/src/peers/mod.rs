@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 /// Client for requests to other masters.
 pub struct Peers {
-    own: NodeId,
+    node_id: NodeId,
     links: Arc<Links>,
     callers: Arc<Callers>,
     /// When each master last responded, and its feature level.
@@ -33,18 +33,22 @@ pub struct Peers {
 
 impl Peers {
     pub fn new(local_id: NodeId, links: Arc<Links>, callers: Arc<Callers>) -> Self {
-        Self { own: local_id, links, callers, last_responses: Mutex::default() }
+        Self { node_id: local_id, links, callers, last_responses: Mutex::default() }
     }
 
     /// Returns the masters that responded within `time`.
     pub fn responded_within(&self, time: Duration) -> Vec<NodeId> {
         let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
-        responses.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
+        responses
+            .iter()
+            .filter(|(_, (at, _))| at.elapsed() < time)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Returns this master's id.
     pub fn own(&self) -> &NodeId {
-        &self.own
+        &self.node_id
     }
 
     /// Records that another master has rejected this node.
@@ -61,9 +65,10 @@ impl Peers {
         node: &NodeId,
         request: &PeerRequest,
     ) -> Result<PeerReply, LinkError> {
-        let envelope = RequestEnvelope { life: self.links.endpoint().incarnation(), request };
+        let envelope =
+            RequestEnvelope { incarnation: self.links.endpoint().incarnation(), request };
         let response = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &envelope).await;
-        let ResponseEnvelope { life: incarnation, level, reply } = response.inspect_err(|error| {
+        let ResponseEnvelope { incarnation, level, reply } = response.inspect_err(|error| {
             if let LinkError::Dismissal { dismissal: rejection, .. } = error {
                 self.links.endpoint().set_dismissal(Some(*rejection));
             }

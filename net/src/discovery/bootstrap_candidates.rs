@@ -44,7 +44,8 @@ impl BootstrapCandidate {
     /// bootstrapped wins; otherwise the smaller ID wins. Two candidates never both precede each
     /// other.
     pub fn precedes(&self, other: &BootstrapCandidate) -> bool {
-        let rank = |candidate: &BootstrapCandidate| (!candidate.bootstrapped, candidate.node_id.clone());
+        let rank =
+            |candidate: &BootstrapCandidate| (!candidate.bootstrapped, candidate.node_id.clone());
         rank(self) < rank(other)
     }
 }
@@ -67,8 +68,11 @@ impl Discovery {
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{name}.local.");
         let founded = if candidate.bootstrapped { YES } else { "no" };
-        let text =
-            [("cluster", candidate.cluster.as_str()), ("id", candidate.node_id.as_str()), ("founded", founded)];
+        let text = [
+            ("cluster", candidate.cluster.as_str()),
+            ("id", candidate.node_id.as_str()),
+            ("founded", founded),
+        ];
         let service =
             ServiceInfo::new(CANDIDACY_TYPE, &name, &host, "", port, &text[..]).map_err(failed)?;
         self.register(service).await.map_err(failed)
@@ -157,7 +161,10 @@ mod tests {
         for (n, candidate) in all.iter().enumerate() {
             assert!(!candidate.precedes(candidate));
             for other in &all[n + 1..] {
-                assert!(candidate.precedes(other) != other.precedes(candidate), "{candidate:?} {other:?}");
+                assert!(
+                    candidate.precedes(other) != other.precedes(candidate),
+                    "{candidate:?} {other:?}"
+                );
             }
         }
         assert!(all[0].precedes(&all[1]), "the smaller ID wins");

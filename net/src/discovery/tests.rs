@@ -149,8 +149,12 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
             assert_eq!(candidates.ahead_of(other), None, "{other:?}");
         }
         let mut announced_at = first.announced_at();
-        let confirmed = tokio::time::timeout(TEST_TIMEOUT, announced_at.wait_for(Option::is_some)).await;
-        assert!(confirmed.is_ok_and(|announced_at| announced_at.is_ok()), "the announcement is confirmed");
+        let confirmed =
+            tokio::time::timeout(TEST_TIMEOUT, announced_at.wait_for(Option::is_some)).await;
+        assert!(
+            confirmed.is_ok_and(|announced_at| announced_at.is_ok()),
+            "the announcement is confirmed"
+        );
         drop(candidacy);
         let withdrawn = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&later).is_some() {

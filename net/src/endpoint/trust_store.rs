@@ -101,7 +101,8 @@ impl Endpoint {
         if current.certificate == certificate && current.ca == ca {
             return Ok(());
         }
-        let renewed = Identity::new(current.key, certificate, ca).map_err(EndpointError::Renewal)?;
+        let renewed =
+            Identity::new(current.key, certificate, ca).map_err(EndpointError::Renewal)?;
         if let Some(directory) = self.directory.get() {
             renewed.replace(directory).map_err(EndpointError::Renewal)?;
         }

@@ -105,7 +105,9 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
             serve_next_join(&endpoint, &cluster)
         );
         match joined {
-            Err(JoinError::Refused { reason: actual }) => assert!(actual.contains(reason), "{actual}"),
+            Err(JoinError::Refused { reason: actual }) => {
+                assert!(actual.contains(reason), "{actual}")
+            }
             other => panic!("{name:?}: {other:?}"),
         }
     }

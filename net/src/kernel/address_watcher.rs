@@ -29,7 +29,12 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
         let (socket, _, messages) = new_multicast_connection(&groups)?;
         let socket = AbortOnDropHandle::new(tokio::spawn(socket));
         let current = addresses(&skip);
-        Ok(Self { notifications: messages.map(drop).boxed(), skip, known: current, _socket: socket })
+        Ok(Self {
+            notifications: messages.map(drop).boxed(),
+            skip,
+            known: current,
+            _socket: socket,
+        })
     }
 
     /// Waits until a usable address is added or removed. Returns `None` if the notification stream
@@ -47,9 +52,11 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
 }
 
 fn addresses(skip: impl Fn(&str) -> bool) -> BTreeSet<String> {
-    let all = getifaddrs().into_iter().flatten().filter(|interface| !skip(&interface.interface_name));
+    let all =
+        getifaddrs().into_iter().flatten().filter(|interface| !skip(&interface.interface_name));
     // An interface without a carrier keeps its address but is unusable.
     let runs = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
     let all = all.filter(|interface| runs(interface.flags));
-    all.filter_map(|interface| Some(format!("{} {}", interface.interface_name, interface.address?))).collect()
+    all.filter_map(|interface| Some(format!("{} {}", interface.interface_name, interface.address?)))
+        .collect()
 }

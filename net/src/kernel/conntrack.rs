@@ -47,7 +47,10 @@ pub fn delete_flows(address: Ipv4Addr) -> io::Result<usize> {
 /// # Errors
 /// As [`delete_flows`].
 pub fn delete_udp_flows(is_stale: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
-    delete_matching(|endpoint| endpoint.udp && is_stale(endpoint.original_port, SocketAddrV4::new(endpoint.ip, endpoint.port)))
+    delete_matching(|endpoint| {
+        endpoint.udp
+            && is_stale(endpoint.original_port, SocketAddrV4::new(endpoint.ip, endpoint.port))
+    })
 }
 
 /// The source of a flow's reply direction.
@@ -76,7 +79,9 @@ fn delete_matching(predicate: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usiz
             match kind {
                 DONE => break 'reading,
                 ERROR => return Err(io::Error::other("failed to list conntrack entries")),
-                _ => found.extend(flow(body).filter(|(endpoint, _)| predicate(endpoint)).map(|(_, flow)| flow)),
+                _ => found.extend(
+                    flow(body).filter(|(endpoint, _)| predicate(endpoint)).map(|(_, flow)| flow),
+                ),
             }
         }
     }
@@ -183,7 +188,8 @@ mod tests {
         let original = direction(ORIGINAL, client, 5000, 10_053);
         let reply = direction(REPLY, container, 53, 5000);
         let message = [vec![2, 0, 0, 0], original.clone(), reply].concat();
-        let endpoint = FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
+        let endpoint =
+            FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
         assert_eq!(flow(&message), Some((endpoint, original)));
         assert_eq!(flow(&message[..9]), None);
     }

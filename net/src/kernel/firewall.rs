@@ -117,7 +117,12 @@ impl Firewall {
         self.denying(hook).find(|chain| !self.allows(chain, bridge, &mut BTreeSet::new()))
     }
 
-    fn allows<'a>(&'a self, chain: &'a Chain, bridge: &str, visited: &mut BTreeSet<&'a str>) -> bool {
+    fn allows<'a>(
+        &'a self,
+        chain: &'a Chain,
+        bridge: &str,
+        visited: &mut BTreeSet<&'a str>,
+    ) -> bool {
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => bridge.starts_with(prefix),
             None => pattern == bridge,
@@ -126,7 +131,11 @@ impl Firewall {
             |next: &&Chain| next.table == chain.table && chain.jumps.contains(&next.name);
         visited.insert(&chain.name)
             && (chain.interfaces.iter().any(matches)
-                || self.chains.iter().filter(is_target).any(|next| self.allows(next, bridge, visited)))
+                || self
+                    .chains
+                    .iter()
+                    .filter(is_target)
+                    .any(|next| self.allows(next, bridge, visited)))
     }
 }
 

@@ -192,7 +192,10 @@ mod tests {
             assert!(!read(&TCP[0]).expect("the table is read").contains(&connected));
             for (table, local_addr) in UDP.iter().zip(&udp) {
                 let ports = read(table).expect("the table is read");
-                assert!(ports.contains(&local_addr.local_addr().expect("bound").port()), "{ports:?}");
+                assert!(
+                    ports.contains(&local_addr.local_addr().expect("bound").port()),
+                    "{ports:?}"
+                );
             }
         }
         assert!(ports_in_use().expect("reads").is_sorted());

@@ -59,7 +59,9 @@ async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
     let (links, other) = (&links, &other);
     let call = |n: u64| async move { links.call::<u64, u64>(&other.node_id, Alpn::Raft, &n).await };
     let responses = futures_util::future::join_all((1..20).map(call)).await;
-    assert!(responses.into_iter().zip(1..20).all(|(response, n)| response.expect("answers") == n * 2));
+    assert!(
+        responses.into_iter().zip(1..20).all(|(response, n)| response.expect("answers") == n * 2)
+    );
     let first = links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
     let second =
         links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();

@@ -134,7 +134,8 @@ pub struct TaskExitView {
     /// Number of times the agent restarted the task locally.
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error.
-    pub last_words: String,
+    #[serde(rename = "lastWords")]
+    pub last_output: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -133,7 +133,7 @@ mod tests {
             original: Group::default(),
             target: Group::default(),
             rollouts: <_>::default(),
-            undoes: None,
+            rollback_of: None,
         };
         assert_eq!(
             serde_json::to_string(&deployment(&record, &|_| vec![])).unwrap(),

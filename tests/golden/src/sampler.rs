@@ -28,7 +28,7 @@ pub fn samples<T: DeserializeOwned>() -> Vec<T> {
 
 #[derive(Default)]
 struct Sampler {
-    turns: BTreeMap<Kind, usize>,
+    next_variant: BTreeMap<Kind, usize>,
     covered: BTreeSet<(Kind, &'static str)>,
     /// The types that enclose the current value.
     stack: Vec<Kind>,
@@ -139,7 +139,7 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     ) -> Result<V::Value, Error> {
         // Uncovered variants come first, so that an enum that is rarely reached is covered too.
         let kind = (name, variants);
-        let round = self.turns.entry(kind).and_modify(|round| *round += 1).or_default();
+        let round = self.next_variant.entry(kind).and_modify(|round| *round += 1).or_default();
         let uncovered = variants.iter().find(|variant| !self.covered.contains(&(kind, **variant)));
         let variant = *uncovered.unwrap_or(&variants[*round % variants.len()]);
         self.covered.insert((kind, variant));

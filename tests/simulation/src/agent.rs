@@ -27,7 +27,7 @@ const REDIAL_MAX: Duration = Duration::from_secs(2);
 pub struct AgentNode {
     pub record: Agent,
     pub ledger_disk: MemoryStorage,
-    pub machine: SimulatedHost,
+    pub host: SimulatedHost,
     /// Handles to the running agent, for the invariants to read.
     pub handles: Arc<Mutex<Option<ReconcilerHandle>>>,
 }
@@ -36,7 +36,7 @@ impl AgentNode {
     pub fn new(record: Agent) -> Self {
         let (paper, host, handles) =
             (MemoryStorage::default(), SimulatedHost::new(), Arc::default());
-        Self { record, ledger_disk: paper, machine: host, handles }
+        Self { record, ledger_disk: paper, host, handles }
     }
 
     pub fn reconciling(&self) -> Option<ReconcilerHandle> {
@@ -55,7 +55,7 @@ impl AgentNode {
         let (sender, mut inbox) = mpsc::unbounded_channel();
         port.net.connect(me, sender);
         let (ledger, contents) = self.ledger_disk.open().expect("its own ledger is readable");
-        let (driver, boot_id) = (Arc::new(self.machine.clone()), self.machine.boot_id());
+        let (driver, boot_id) = (Arc::new(self.host.clone()), self.host.boot_id());
         let (reconciler, reconciling) =
             Reconciler::recover(driver, ledger, contents, boot_id).await;
         *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(reconciling.clone());

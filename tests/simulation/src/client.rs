@@ -91,7 +91,7 @@ impl Client {
             net,
             rng,
             inbox,
-            bootstrap_commands: bootstrap_commands,
+            bootstrap_commands,
             pending: None,
             next_at: Duration::ZERO,
             next_id: 1,
@@ -111,7 +111,7 @@ impl Client {
 
     pub fn act(&mut self, now: Duration) {
         while let Ok(packet) = self.inbox.try_recv() {
-            if let Packet::ClientResponse { id, answer: response } = packet {
+            if let Packet::ClientResponse { id, response } = packet {
                 self.handle_response(now, id, response);
             }
         }

@@ -33,9 +33,9 @@ pub struct Process {
     pub restarted: bool,
     started: bool,
     /// The scheduled exit time and exit record.
-    ends: Option<(Duration, ExitRecord)>,
+    exit: Option<(Duration, ExitRecord)>,
     ended: Option<ExitRecord>,
-    lasts: Option<Duration>,
+    lifetime: Option<Duration>,
     /// When the lease expires and the container is killed, if it needs a lease.
     lease_ends: Option<Duration>,
 }
@@ -100,7 +100,7 @@ impl SimulatedHost {
                 b.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
                 moved = true;
             }
-            if let Some((_, exit)) = b.ends.as_ref().filter(|(due, _)| *due <= now) {
+            if let Some((_, exit)) = b.exit.as_ref().filter(|(due, _)| *due <= now) {
                 b.ended = Some(exit.clone());
                 moved = true;
             }
@@ -113,7 +113,7 @@ impl SimulatedHost {
 
 /// A handle to one container on the host.
 pub struct SimulatedContainer {
-    machine: SimulatedHost,
+    host: SimulatedHost,
     id: TaskId,
 }
 
@@ -123,19 +123,19 @@ fn exit(code: i32, stopped: bool) -> ExitRecord {
 
 impl Container for SimulatedContainer {
     async fn start(&self) -> Result<(), TerminalStatus> {
-        let mut processes = self.machine.processes();
+        let mut processes = self.host.processes();
         let Some(b) = processes.get_mut(&self.id) else {
             return Err(TerminalStatus::failed("it is gone"));
         };
         b.started = true;
-        if let (Some(lasts), None) = (b.lasts, &b.ends) {
-            b.ends = Some((determinism::now() + lasts, exit(1, false)));
+        if let (Some(lasts), None) = (b.lifetime, &b.exit) {
+            b.exit = Some((determinism::now() + lasts, exit(1, false)));
         }
         Ok(())
     }
 
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        if let Some(b) = self.machine.processes().get_mut(&self.id) {
+        if let Some(b) = self.host.processes().get_mut(&self.id) {
             b.resources = spec.resources;
         }
         Ok(())
@@ -143,7 +143,7 @@ impl Container for SimulatedContainer {
 
     async fn renew(&self, until_ms: u64) {
         let until = determinism::since_begin(until_ms);
-        if let Some(process) = self.machine.processes().get_mut(&self.id) {
+        if let Some(process) = self.host.processes().get_mut(&self.id) {
             process.lease_ends = Some(until);
         }
     }
@@ -151,17 +151,17 @@ impl Container for SimulatedContainer {
     async fn stop(&self, grace_ms: u64) {
         let takes = rand::rng().random_range(0..=STOP_MS_MAX.min(grace_ms));
         let due = determinism::now() + Duration::from_millis(takes);
-        if let Some(b) = self.machine.processes().get_mut(&self.id)
-            && b.ends.as_ref().is_none_or(|(before, _)| *before > due)
+        if let Some(b) = self.host.processes().get_mut(&self.id)
+            && b.exit.as_ref().is_none_or(|(before, _)| *before > due)
         {
-            b.ends = Some((due, exit(143, true)));
+            b.exit = Some((due, exit(143, true)));
         }
     }
 
     async fn wait(&self) -> ContainerExit {
-        let mut changed = self.machine.0.changed.subscribe();
+        let mut changed = self.host.0.changed.subscribe();
         loop {
-            match self.machine.processes().get(&self.id) {
+            match self.host.processes().get(&self.id) {
                 None => return ContainerExit::ExecutorDied,
                 Some(b) => {
                     if let Some(exit) = &b.ended {
@@ -230,13 +230,13 @@ impl Driver for SimulatedHost {
             resources: task.spec.resources,
             restarted,
             started: false,
-            ends: None,
+            exit: None,
             ended: None,
-            lasts: run_time(&task.spec.command),
+            lifetime: run_time(&task.spec.command),
             lease_ends: None,
         };
         self.processes().insert(task.task_id.clone(), process);
-        Ok(SimulatedContainer { machine: self.clone(), id: task.task_id.clone() })
+        Ok(SimulatedContainer { host: self.clone(), id: task.task_id.clone() })
     }
 
     async fn release(&self, _: &TaskId) {}
@@ -250,7 +250,7 @@ impl Driver for SimulatedHost {
         _: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
         let found = |(id, b): (&TaskId, &Process)| {
-            let container = SimulatedContainer { machine: self.clone(), id: id.clone() };
+            let container = SimulatedContainer { host: self.clone(), id: id.clone() };
             let found = match &b.ended {
                 Some(exit) => RecoveredTask::Exited(ContainerExit::Exited(exit.clone())),
                 None if b.started => RecoveredTask::Running(container),

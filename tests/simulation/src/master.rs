@@ -157,7 +157,7 @@ impl MasterNode {
             offers,
             diagnostics: Arc::default(),
             streams: dispatcher.clone(),
-            own: self.id,
+            node_id: self.id,
             membership: Arc::new(Members(consensus.clone())),
             contacts: heartbeats.clone(),
             voter_grace: VOTER_GRACE,
@@ -227,7 +227,7 @@ async fn propose_for(
         Err(ProposeError::NotLeader) => ClientResponse::NotLeader,
         Err(ProposeError::Unavailable(why)) => ClientResponse::Unknown(why),
     };
-    port.net.send(port.me, from, Packet::ClientResponse { id, answer: response });
+    port.net.send(port.me, from, Packet::ClientResponse { id, response });
 }
 
 /// Runs the leader loops while this master is the leader, like `master::server`.
@@ -247,7 +247,11 @@ async fn run_leader_loops(
         let (watch, cancelled) = (dispatcher.clone(), term.clone());
         let watch = tokio::spawn(async move { watch.watch(AGENT_TIMEOUT, cancelled).await });
         // A later term means that this master lost leadership, at least briefly.
-        if leadership.wait_for(|current| !current.is_leader || current.term != leader_term).await.is_err() {
+        if leadership
+            .wait_for(|current| !current.is_leader || current.term != leader_term)
+            .await
+            .is_err()
+        {
             return;
         }
         term.cancel();

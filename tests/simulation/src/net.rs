@@ -44,7 +44,7 @@ pub enum Packet {
     /// The response to a client's command.
     ClientResponse {
         id: u64,
-        answer: ClientResponse,
+        response: ClientResponse,
     },
     /// An agent opened a stream.
     Open {
@@ -85,7 +85,7 @@ impl LinkQuality {
 
 /// One stream between an agent and a master.
 struct StreamState {
-    ends: [NodeIndex; 2],
+    endpoints: [NodeIndex; 2],
     /// The segments in flight to each end, with their earliest arrival times.
     in_flight: [VecDeque<(Duration, Segment)>; 2],
     /// Since when the link has been down in at least one direction.
@@ -108,7 +108,7 @@ struct Inner {
     streams: BTreeMap<u64, StreamState>,
     next_stream: u64,
     /// Partitioned links, each in one direction.
-    cut: BTreeSet<(NodeIndex, NodeIndex)>,
+    partitions: BTreeSet<(NodeIndex, NodeIndex)>,
     quality: LinkQuality,
     trace: Trace,
 }
@@ -127,7 +127,7 @@ impl Net {
             sent: 0,
             streams: BTreeMap::new(),
             next_stream: 1,
-            cut: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             quality: LinkQuality::HEALTHY,
             trace,
         };
@@ -166,8 +166,8 @@ impl Net {
     pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, cut: bool) {
         let mut inner = self.lock();
         match cut {
-            true => inner.cut.insert((from, to)),
-            false => inner.cut.remove(&(from, to)),
+            true => inner.partitions.insert((from, to)),
+            false => inner.partitions.remove(&(from, to)),
         };
     }
 
@@ -185,7 +185,7 @@ impl Net {
     pub fn send(&self, from: NodeIndex, to: NodeIndex, packet: Packet) {
         let mut inner = self.lock();
         let (lost, delay) = inner.sample_loss_and_delay();
-        if lost || inner.cut.contains(&(from, to)) {
+        if lost || inner.partitions.contains(&(from, to)) {
             return;
         }
         let (due, number) = (inner.now + delay, inner.sent);
@@ -199,9 +199,10 @@ impl Net {
         let line = inner.next_stream;
         inner.next_stream += 1;
         let flying = Default::default();
-        inner
-            .streams
-            .insert(line, StreamState { ends: [from, to], in_flight: flying, silent_since: None });
+        inner.streams.insert(
+            line,
+            StreamState { endpoints: [from, to], in_flight: flying, silent_since: None },
+        );
         inner.push(line, from, Segment::Open);
         line
     }
@@ -225,7 +226,7 @@ impl Net {
                 break;
             }
             let (from, to, packet) = entry.remove();
-            if !inner.cut.contains(&(from, to)) {
+            if !inner.partitions.contains(&(from, to)) {
                 inner.deliver_packet(from, to, packet);
             }
         }
@@ -257,7 +258,7 @@ impl Inner {
         let (_, delay) = self.sample_loss_and_delay();
         let due = self.now + delay;
         let Some(line) = self.streams.get_mut(&line) else { return };
-        let to = usize::from(line.ends[0] == from);
+        let to = usize::from(line.endpoints[0] == from);
         // Streams keep their order: nothing arrives before what was sent earlier.
         let due = line.in_flight[to].back().map_or(due, |(before, _)| due.max(*before));
         line.in_flight[to].push_back((due, what));
@@ -275,9 +276,9 @@ impl Inner {
     fn deliver_stream(&mut self, id: u64) {
         let now = self.now;
         let Some(line) = self.streams.get(&id) else { return };
-        let [a, b] = line.ends;
+        let [a, b] = line.endpoints;
         let up = self.inboxes[a].is_some() && self.inboxes[b].is_some();
-        if !up || self.cut.contains(&(a, b)) || self.cut.contains(&(b, a)) {
+        if !up || self.partitions.contains(&(a, b)) || self.partitions.contains(&(b, a)) {
             let since = line.silent_since.unwrap_or(now);
             if now - since >= IDLE_TIMEOUT {
                 return self.drop_stream(id);
@@ -293,7 +294,7 @@ impl Inner {
         for side in 0..2 {
             while line.in_flight[side].front().is_some_and(|(due, _)| *due <= now) {
                 let Some((_, what)) = line.in_flight[side].pop_front() else { break };
-                arrived.push((line.ends[1 - side], line.ends[side], what));
+                arrived.push((line.endpoints[1 - side], line.endpoints[side], what));
             }
         }
         for (from, to, what) in arrived {
@@ -312,14 +313,14 @@ impl Inner {
     }
 
     fn streams_of(&self, node_index: NodeIndex) -> Vec<u64> {
-        let of_place = self.streams.iter().filter(|(_, line)| line.ends.contains(&node_index));
+        let of_place = self.streams.iter().filter(|(_, line)| line.endpoints.contains(&node_index));
         of_place.map(|(id, _)| *id).collect()
     }
 
     /// Closes both ends of a lost connection.
     fn drop_stream(&mut self, id: u64) {
         let Some(line) = self.streams.remove(&id) else { return };
-        let [a, b] = line.ends;
+        let [a, b] = line.endpoints;
         for (from, to) in [(a, b), (b, a)] {
             self.deliver_packet(from, to, Packet::End { line: id });
         }
@@ -335,7 +336,9 @@ impl Packet {
             Packet::ClientRequest { id, command, .. } => {
                 format!("client request {id}: {command:?}")
             }
-            Packet::ClientResponse { id, answer: response } => format!("client response {id}: {response:?}"),
+            Packet::ClientResponse { id, response } => {
+                format!("client response {id}: {response:?}")
+            }
             Packet::Open { line, .. } => format!("stream {line} opened"),
             Packet::Bytes { line, body } => format!("stream {line}: {} bytes", body.len()),
             Packet::End { line } => format!("stream {line} closed"),
@@ -348,7 +351,7 @@ impl Packet {
             Packet::Reply { id, body } => digest(body) ^ id.rotate_left(8),
             Packet::Hello { .. } => 5,
             Packet::ClientRequest { id, .. } => *id,
-            Packet::ClientResponse { id, answer: response } => match response {
+            Packet::ClientResponse { id, response } => match response {
                 ClientResponse::Committed(index) => id.rotate_left(16) ^ index,
                 ClientResponse::Rejected(_) => id.rotate_left(17),
                 ClientResponse::NotLeader => id.rotate_left(18),

@@ -143,7 +143,7 @@ pub fn forget_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> D
                 if let ToAgent::Assignments(set) = &mut message
                     && set.base.is_none()
                 {
-                    set.base = Some(reconciling.held.borrow().generation);
+                    set.base = Some(reconciling.allocated.borrow().generation);
                 }
                 if write_frame(&mut to_agent, &message).await.is_err() {
                     return;

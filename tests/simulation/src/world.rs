@@ -39,7 +39,7 @@ const CPUS_MILLI: u64 = 900;
 pub struct Node {
     runtime: Option<Runtime>,
     /// When the runtime started, in world time and on its own clock.
-    began: Duration,
+    started: Duration,
     epoch: Instant,
     /// The number of times the node has been started.
     pub incarnation: u64,
@@ -92,14 +92,14 @@ fn bootstrap_commands() -> Vec<Command> {
         id: "simulation".into(),
         ca_certificate: Vec::new(),
         join_secret_sha256: String::new(),
-        founded_at: Time(0),
-        authority: None,
+        created_at: Time(0),
+        ca_key: None,
         join_token: None,
         previous: Vec::new(),
         rotation_due: false,
     };
     let raise = Command::RaiseLevel { level: LEVEL };
-    let mut commands = vec![Command::Found { cluster, founder: node(0) }, raise];
+    let mut commands = vec![Command::Bootstrap { cluster, bootstrap_node: node(0) }, raise];
     commands.extend((1..NODES).map(|node_index| Command::AdmitNode { node: node(node_index) }));
     commands
 }
@@ -123,7 +123,7 @@ impl World {
         });
         let nodes = (0..NODES).map(|_| Node {
             runtime: None,
-            began: Duration::ZERO,
+            started: Duration::ZERO,
             epoch: Instant::now(),
             incarnation: 0,
             wall_offset_ms: rng.random_range(-60_000..60_000),
@@ -158,12 +158,12 @@ impl World {
             let node = &self.nodes[node_index];
             determinism::set_wall_offset(node.wall_offset_ms);
             if let Some(runtime) = &node.runtime {
-                let uptime = self.now - node.began;
+                let uptime = self.now - node.started;
                 runtime.block_on(async { tokio::time::sleep_until(node.epoch + uptime).await });
             }
         }
         for agent in &self.agents {
-            agent.machine.advance(self.now);
+            agent.host.advance(self.now);
         }
     }
 
@@ -197,7 +197,7 @@ impl World {
             Fault::Reboot(node_index) => {
                 self.stop(node_index);
                 if let Some(agent) = node_index.checked_sub(MASTERS) {
-                    self.agents[agent].machine.reboot();
+                    self.agents[agent].host.reboot();
                 }
             }
             Fault::Restart(node_index) => self.start(node_index),
@@ -233,7 +233,8 @@ impl World {
         };
         if self.now.as_millis().is_multiple_of(500) {
             let node_indexes = (0..MASTERS).filter(|node_index| removed(&node_id(*node_index)));
-            node_indexes.for_each(|node_index| self.propose(Command::AdmitNode { node: node(node_index) }));
+            node_indexes
+                .for_each(|node_index| self.propose(Command::AdmitNode { node: node(node_index) }));
         }
     }
 
@@ -286,7 +287,7 @@ impl World {
         }
         let node = &mut self.nodes[node_index];
         node.incarnation += 1;
-        node.began = self.now;
+        node.started = self.now;
         node.epoch = runtime.block_on(async { Instant::now() });
         node.runtime = Some(runtime);
     }

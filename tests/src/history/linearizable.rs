@@ -82,7 +82,7 @@ struct Timeline {
     next: Vec<usize>,
     previous: Vec<usize>,
     /// For each request: its beginning and its end.
-    places: Vec<(usize, usize)>,
+    positions: Vec<(usize, usize)>,
 }
 
 /// Before all events.
@@ -110,7 +110,7 @@ impl Timeline {
         let count = events.len();
         let next = (0..count).map(|index| (index + 1) % count).collect();
         let previous = (0..count).map(|index| (index + count - 1) % count).collect();
-        Self { events, next, previous, places: positions }
+        Self { events, next, previous, positions }
     }
 
     fn unlink(&mut self, index: usize) {
@@ -126,14 +126,14 @@ impl Timeline {
     }
 
     fn lift(&mut self, request: usize) {
-        let (from, to) = self.places[request];
+        let (from, to) = self.positions[request];
         self.unlink(from);
         self.unlink(to);
     }
 
     /// Undo the latest [`Timeline::lift`] that was not undone yet.
     fn put_back(&mut self, request: usize) {
-        let (from, to) = self.places[request];
+        let (from, to) = self.positions[request];
         self.relink(to);
         self.relink(from);
     }
@@ -158,7 +158,7 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
             done[latest / 64] &= !(1 << (latest % 64));
             value = before;
             timeline.put_back(latest);
-            cursor = timeline.next[timeline.places[latest].0];
+            cursor = timeline.next[timeline.positions[latest].0];
             continue;
         }
         let after = match requests[request].kind {

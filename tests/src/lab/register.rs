@@ -156,8 +156,9 @@ impl Client {
         let node = self.random_below(self.networks.len() as u64) as usize;
         let writes = self.random_below(2) == 0;
         let network = self.networks[node].load(Ordering::SeqCst);
-        let operation =
-            |kind, invoked, outcome| Some(Operation { client: self.number, node, kind, invoked, end: outcome });
+        let operation = |kind, invoked, outcome| {
+            Some(Operation { client: self.number, node, kind, invoked, end: outcome })
+        };
         if !writes {
             let invoked = self.now();
             let response = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;

@@ -94,7 +94,9 @@ impl Switch {
     /// A cable from this switch, not connected to the bridge yet.
     fn cable(&self, port: &str, pid: u32, interface: &str) {
         let switch_pid = self.anchor.id();
-        let veth_args = format!("link add {port} netns {switch_pid} type veth peer name {interface} netns {pid}");
+        let veth_args = format!(
+            "link add {port} netns {switch_pid} type veth peer name {interface} netns {pid}"
+        );
         must({
             let mut command = Command::new("ip");
             command.args(veth_args.split(' '));

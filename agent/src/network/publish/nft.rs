@@ -17,7 +17,7 @@ pub struct NftPublisher {
     bridge: String,
     subnet: Subnet,
     /// Address ranges of containers on other nodes, each as first and last address.
-    others: Vec<(Ipv4Addr, Ipv4Addr)>,
+    remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
     table: String,
 }
 
@@ -25,17 +25,17 @@ impl NftPublisher {
     /// Creates a publisher for the containers on `bridge`.
     pub fn new(bridge: &str, subnet: Subnet, others: Vec<(Ipv4Addr, Ipv4Addr)>) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
-        NftPublisher { bridge, subnet, others, table }
+        NftPublisher { bridge, subnet, remote_ranges: others, table }
     }
 
     /// Returns chains that immediately reject connections to containers on other nodes, to which
     /// there is no route.
     fn reject_chains(&self) -> String {
-        if self.others.is_empty() {
+        if self.remote_ranges.is_empty() {
             return String::new();
         }
         let ranges: Vec<String> =
-            self.others.iter().map(|(from, to)| format!("{from}-{to}")).collect();
+            self.remote_ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect();
         let (ranges, subnet) = (ranges.join(", "), self.subnet);
         let refuse = format!(
             "ip daddr != {subnet} ip daddr {{ {ranges} }} reject with icmp type host-unreachable"

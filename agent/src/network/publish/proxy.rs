@@ -143,7 +143,7 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     let backend =
-        Arc::new(Backend { address: to, published: Instant::now(), listened: false.into() });
+        Arc::new(Backend { address: to, published: Instant::now(), has_accepted: false.into() });
     loop {
         // While this waits, further clients stay in the kernel's backlog.
         let permit = permits.clone().acquire_owned().await.expect("this semaphore is never closed");
@@ -171,7 +171,7 @@ struct Backend {
     address: SocketAddrV4,
     published: Instant,
     /// Whether it has ever accepted a connection.
-    listened: AtomicBool,
+    has_accepted: AtomicBool,
 }
 
 impl Backend {
@@ -179,13 +179,15 @@ impl Backend {
     /// and would not retry. The connection is therefore held until the container listens.
     async fn connect(&self) -> io::Result<TcpStream> {
         loop {
-            let starting = !self.listened.load(Ordering::Relaxed)
+            let starting = !self.has_accepted.load(Ordering::Relaxed)
                 && self.published.elapsed() < STARTUP_TIMEOUT;
             match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await? {
                 Err(error) if starting && error.kind() == io::ErrorKind::ConnectionRefused => {
                     tokio::time::sleep(CONNECT_RETRY_DELAY).await;
                 }
-                result => return result.inspect(|_| self.listened.store(true, Ordering::Relaxed)),
+                result => {
+                    return result.inspect(|_| self.has_accepted.store(true, Ordering::Relaxed));
+                }
             }
         }
     }

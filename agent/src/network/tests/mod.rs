@@ -188,14 +188,12 @@ async fn conflicts(network: &Network) {
     let before = bare_veths();
     let (third, listener) =
         (NetnsProcess::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
-    let result =
-        network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
+    let result = network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
     assert!(
         matches!(result, Err(NetworkError::PortInUse { transport: Transport::Tcp, port: 18_090 })),
         "{result:?}"
     );
-    let result =
-        network.attach(&task("three"), third.pid(), &[port(18_080, 80, true)], None).await;
+    let result = network.attach(&task("three"), third.pid(), &[port(18_080, 80, true)], None).await;
     match result {
         Err(NetworkError::PortPublished { port: 18_080, by, .. }) => assert_eq!(by, task("one")),
         other => panic!("{other:?}"),
@@ -283,7 +281,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         let network = network(&directory, PublishMode::Auto);
         let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
-        let share = Some(SubnetShare { number: 1, given: 3 });
+        let share = Some(SubnetShare { number: 1, assigned: 3 });
         let neighbor = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
         assert!(
@@ -367,7 +365,8 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
         shell(&alerts[0].command);
         network.repair().await.expect("reads the rules");
         assert_eq!(network.alerts().await, []);
-        let reply = container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        let reply =
+            container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
         assert_eq!(reply, format!("outside {HOST_IP}"));
     });
 }
@@ -386,7 +385,8 @@ fn containers_reach_other_hosts_beside_docker() {
         let (container, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         outside.serve("outside", 80, 53).await;
         network.attach(&task("one"), container.pid(), &[], None).await.expect("attaches");
-        let reply = container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        let reply =
+            container.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
         assert_eq!(reply, format!("outside {HOST_IP}"));
         assert_eq!(network.alerts().await, []);
         network.detach(&task("one")).await.expect("detaches");

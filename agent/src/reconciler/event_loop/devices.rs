@@ -17,8 +17,9 @@ impl<P: Driver> Reconciler<P> {
     /// failed, so no launch backoff applies.
     pub(super) fn stop_tasks_with_missing_devices(&mut self, present: &BTreeSet<String>) {
         let active = self.task_states.snapshot().into_iter();
-        let active = active
-            .filter(|(_, observed)| matches!(observed, ObservedState::Starting | ObservedState::Running));
+        let active = active.filter(|(_, observed)| {
+            matches!(observed, ObservedState::Starting | ObservedState::Running)
+        });
         let requests: Vec<(TaskId, StopRequest)> = active
             .filter_map(|(id, _)| {
                 let spec = &self.task_table.assignments.get(&id)?.spec;

@@ -75,7 +75,7 @@ impl<P: Driver> Reconciler<P> {
             return;
         };
         let delay = self.connectivity.delays.entry(id.clone()).or_default();
-        let (strategy, now) = (&task.spec.alone.backoff, crate::clock::uptime_ms());
+        let (strategy, now) = (&task.spec.disconnect.backoff, crate::clock::uptime_ms());
         *delay = disconnected::delay_after(*delay, record.state, strategy, now);
     }
 
@@ -83,7 +83,8 @@ impl<P: Driver> Reconciler<P> {
     pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
         let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)?;
         let tasks = self.task_states.snapshot();
-        let due = tasks.iter().filter_map(|(id, observed)| self.due(id, *observed, without_ms)).min()?;
+        let due =
+            tasks.iter().filter_map(|(id, observed)| self.due(id, *observed, without_ms)).min()?;
         let left = due.saturating_sub(crate::clock::uptime_ms());
         Some(Duration::from_millis(left).min(POLL_INTERVAL))
     }
@@ -116,7 +117,7 @@ impl<P: Driver> Reconciler<P> {
     /// Returns the time at which a task is due to be restarted or stopped.
     fn due(&self, id: &TaskId, observed: ObservedState, without_ms: u64) -> Option<u64> {
         let task = self.task_table.assignments.get(id)?;
-        let policy = &task.spec.alone;
+        let policy = &task.spec.disconnect;
         match observed {
             ObservedState::Starting | ObservedState::Running => {
                 disconnected::stop_at(policy, without_ms)

@@ -13,9 +13,13 @@ impl<P: Driver> Reconciler<P> {
     /// leader of another version says otherwise, because its executor enforces the deadline.
     pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
         for task in assignments {
-            let current = self.task_table.assignments.get(&task.task_id).map(|current| &current.spec.alone);
-            task.spec.alone.fenced |= current.is_some_and(|current| current.fenced);
-            if task.spec.alone.irreplaceable && current.is_none_or(|current| !current.leased) {
+            let current = self
+                .task_table
+                .assignments
+                .get(&task.task_id)
+                .map(|current| &current.spec.disconnect);
+            task.spec.disconnect.fenced |= current.is_some_and(|current| current.fenced);
+            if task.spec.disconnect.irreplaceable && current.is_none_or(|current| !current.leased) {
                 task.spec.waive_lease();
             }
         }
@@ -40,15 +44,16 @@ impl<P: Driver> Reconciler<P> {
             return false;
         };
         task.run
-            && task.spec.alone.irreplaceable
+            && task.spec.disconnect.irreplaceable
             && !put.iter().any(|new| new.spec.shares_volume_with(&task.spec))
     }
 
     /// Returns the assignments whose volumes are taken over by tasks in `put`.
     pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
         let superseded = |current: &&Arc<Assignment>| {
-            put.iter()
-                .any(|new| new.task_id != current.task_id && new.spec.shares_volume_with(&current.spec))
+            put.iter().any(|new| {
+                new.task_id != current.task_id && new.spec.shares_volume_with(&current.spec)
+            })
         };
         self.task_table
             .assignments

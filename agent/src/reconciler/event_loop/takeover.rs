@@ -34,7 +34,7 @@ impl<P: Driver> Reconciler<P> {
                 Recovery::Report(terminal) => self.report_unwatched(&id, terminal).await,
                 Recovery::StartFresh if traces => self.release_and_clean(&id).await,
                 Recovery::StartFresh => {}
-                Recovery::Ended => {
+                Recovery::AlreadyReported => {
                     self.release_and_clean(&id).await;
                     self.task_states.set(&id, ObservedState::Exited);
                 }
@@ -73,7 +73,8 @@ impl<P: Driver> Reconciler<P> {
         };
         let grace_ms = assignment.spec.kill_grace_ms;
         self.spawn_runner(assignment, origin, observed);
-        let stopping = self.task_table.records.get(id).and_then(|record| record.stop_reason.clone());
+        let stopping =
+            self.task_table.records.get(id).and_then(|record| record.stop_reason.clone());
         if let Some(reason) = stopping {
             self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }

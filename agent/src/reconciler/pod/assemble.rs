@@ -66,15 +66,19 @@ fn joined<C: Container>(
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 PodPart::Live(container)
             }
-            Some(RecoveredTask::Exited(exit)) => PodPart::Ended(exit),
-            Some(RecoveredTask::Dead) | None => PodPart::Ended(ContainerExit::ExecutorDied),
+            Some(RecoveredTask::Exited(exit)) => PodPart::Exited(exit),
+            Some(RecoveredTask::Dead) | None => PodPart::Exited(ContainerExit::ExecutorDied),
         })
         .collect();
     if let Some(exits) = all_ended(&parts) {
         return Some(RecoveredTask::Exited(ContainerExit::Pod(exits)));
     }
     let containers = TaskContainers::Pod(Pod::new(pod, parts));
-    Some(if created { RecoveredTask::Created(containers) } else { RecoveredTask::Running(containers) })
+    Some(if created {
+        RecoveredTask::Created(containers)
+    } else {
+        RecoveredTask::Running(containers)
+    })
 }
 
 fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
@@ -89,7 +93,7 @@ fn all_ended<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
     let endings: Option<Vec<Option<ContainerExit>>> = parts
         .iter()
         .map(|part| match part {
-            PodPart::Ended(exit) => Some(Some(exit.clone())),
+            PodPart::Exited(exit) => Some(Some(exit.clone())),
             PodPart::Live(_) => None,
         })
         .collect();

@@ -24,8 +24,10 @@ pub(in crate::reconciler) fn merge_container_statuses(
     };
     for container in &mut containers {
         if let Some(reported) = reported.iter().find(|reported| reported.name == container.name) {
-            *container =
-                ContainerStatus { healthy: reported.healthy.or(container.healthy), ..reported.clone() };
+            *container = ContainerStatus {
+                healthy: reported.healthy.or(container.healthy),
+                ..reported.clone()
+            };
         } else if !container.state.is_terminal() {
             container.state = state;
             if state.is_terminal() {

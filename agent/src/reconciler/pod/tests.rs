@@ -37,7 +37,7 @@ fn exit(host: &FakeHost, id: &str, code: i32) {
 }
 
 fn seen(agent: &Agent, id: &str) -> Option<ObservedState> {
-    agent.handle.roster.state_of(&TaskId::new(id))
+    agent.handle.task_states.state_of(&TaskId::new(id))
 }
 
 async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskStatus {

@@ -31,7 +31,7 @@ fn record() -> Agent {
 struct Leader {
     send: WriteHalf<DuplexStream>,
     receive: ReadHalf<DuplexStream>,
-    speaking: JoinHandle<Result<(), SessionError>>,
+    session_task: JoinHandle<Result<(), SessionError>>,
 }
 
 impl Leader {
@@ -60,7 +60,7 @@ impl Leader {
             };
             exchange_messages(&bare, context, send, receive).await
         });
-        Leader { send, receive, speaking }
+        Leader { send, receive, session_task: speaking }
     }
 
     async fn send_frame(&mut self, what: ToAgent) {
@@ -115,7 +115,12 @@ async fn the_handshake_is_hello_then_welcome() {
             let hello = read_frame(&mut receive).await.unwrap();
             assert_eq!(
                 hello,
-                Some(ToMaster::Hello { agent: record(), life: 7, services: true, serves: true })
+                Some(ToMaster::Hello {
+                    agent: record(),
+                    incarnation: 7,
+                    services: true,
+                    serves: true
+                })
             );
             if let Some(response) = response {
                 write_frame(&mut send, &response).await.unwrap();
@@ -184,12 +189,12 @@ async fn a_gap_triggers_a_resync_and_stale_sets_are_ignored() {
     leader.send_frame(set(4, None, vec![])).await;
     leader.send_frame(set(9, Some(7), vec![assignment("b", true)])).await;
     leader.receive_until(|message| (message == ToMaster::Resync).then_some(())).await;
-    assert_eq!(agent.handle.held.borrow().generation, 5);
+    assert_eq!(agent.handle.allocated.borrow().generation, 5);
     leader.send_frame(set(9, None, vec![assignment("b", true)])).await;
     leader.offer_at(9).await;
-    let state_of = |id| agent.handle.roster.state_of(&TaskId::new(id));
+    let state_of = |id| agent.handle.task_states.state_of(&TaskId::new(id));
     assert!(state_of("b").is_some());
-    assert!(!leader.speaking.is_finished());
+    assert!(!leader.session_task.is_finished());
     agent.leave().await;
 }
 
@@ -225,10 +230,10 @@ async fn a_lease_is_requested_when_needed_and_its_ttl_is_capped() {
     leader.send_frame(set(1, None, vec![assignment("plain", true)])).await;
     leader.status(TaskState::Running).await;
     let mut task = assignment("a", true);
-    task.spec.alone.leased = true;
+    task.spec.disconnect.leased = true;
     leader.send_frame(set(2, Some(1), vec![task])).await;
     let lease_request = |message| match message {
-        ToMaster::Renew { asked_ms } => Some(asked_ms),
+        ToMaster::Renew { requested_ms: asked_ms } => Some(asked_ms),
         _ => None,
     };
     let first = leader.receive_until(lease_request).await;
@@ -236,11 +241,11 @@ async fn a_lease_is_requested_when_needed_and_its_ttl_is_capped() {
     let second = leader.receive_until(lease_request).await;
     assert!(first < second && second <= uptime_ms());
     // A lease starts at the time of the request and never lasts longer than `LEASE_MS`.
-    leader.send_frame(ToAgent::Lease { asked_ms: second, ttl_ms: u64::MAX }).await;
+    leader.send_frame(ToAgent::Lease { requested_ms: second, ttl_ms: u64::MAX }).await;
     leader.status(TaskState::Running).await;
     let until = |id: &str| host.with(|state| state.leases.get(&TaskId::new(id)).copied());
     assert_eq!((until("a"), until("plain")), (Some(second + LEASE_MS), None));
-    leader.send_frame(ToAgent::Lease { asked_ms: u64::MAX, ttl_ms: LEASE_MS }).await;
+    leader.send_frame(ToAgent::Lease { requested_ms: u64::MAX, ttl_ms: LEASE_MS }).await;
     let renewed = |state: &crate::reconciler::fake::FakeHostState| {
         state.leases.get(&TaskId::new("a")).is_some_and(|until| *until > second + LEASE_MS)
     };
@@ -258,11 +263,13 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
     let query = images.find_holders("x:1".into(), None);
     let responder = async {
         let inquiry = leader.receive_until(|message| match message {
-            ToMaster::WhoHolds { inquiry, reference, .. } if reference == "x:1" => Some(inquiry),
+            ToMaster::FindHolders { request_id: inquiry, reference, .. } if reference == "x:1" => {
+                Some(inquiry)
+            }
             _ => None,
         });
         let inquiry = inquiry.await;
-        leader.send_frame(ToAgent::Holders { inquiry, holders: vec![] }).await;
+        leader.send_frame(ToAgent::Holders { request_id: inquiry, holders: vec![] }).await;
     };
     let (response, ()) = tokio::join!(query, responder);
     assert_eq!(response, Some(vec![]));
@@ -273,7 +280,7 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
 async fn closing_the_stream_ends_the_session() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
-    let Leader { send, receive, speaking } = Leader::of(&agent);
+    let Leader { send, receive, session_task: speaking } = Leader::of(&agent);
     drop((send, receive));
     assert!(within(speaking).await.unwrap().is_err());
     agent.leave().await;

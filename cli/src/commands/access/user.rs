@@ -286,7 +286,8 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
 /// Returns whether a token that expires at `expires_at` has a much shorter lifetime than requested.
 fn expires_sooner(expires_at: &str, lifetime_ms: u64) -> bool {
     let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
-    timestamp::parse(expires_at).is_some_and(|expires_at| expires_at.0 + DAY_MS / 2 < now + lifetime_ms)
+    timestamp::parse(expires_at)
+        .is_some_and(|expires_at| expires_at.0 + DAY_MS / 2 < now + lifetime_ms)
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {

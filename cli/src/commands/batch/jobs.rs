@@ -342,7 +342,9 @@ fn why(details: &JobDetails) -> String {
 fn run_duration(run: &RunView) -> String {
     let time = |text: &Option<String>| timestamp::parse(text.as_deref()?);
     match (time(&run.started), time(&run.ended)) {
-        (Some(started), Some(finished)) => format!("{:.1}s", finished.since_ms(started) as f64 / 1000.0),
+        (Some(started), Some(finished)) => {
+            format!("{:.1}s", finished.since_ms(started) as f64 / 1000.0)
+        }
         (Some(_), None) => since(run.started.as_deref().unwrap_or_default()),
         _ => "-".into(),
     }

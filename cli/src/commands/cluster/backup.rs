@@ -68,7 +68,7 @@ fn print_summary(
     sealed: bool,
     bytes: usize,
 ) -> Result<()> {
-    let made_at = timestamp::format(header.made_at);
+    let made_at = timestamp::format(header.created_at);
     if global.json {
         return print_json(&serde_json::json!({
             "file": args.file, "cluster": header.cluster_id, "madeAt": made_at,

@@ -30,7 +30,9 @@ pub struct RunArgs {
 /// Returns whether a file is a Compose file or contains `docker run` commands, based on its
 /// extension or, failing that, its content.
 pub fn is_docker_format(file: &str, content: &str) -> bool {
-    let is_yaml = Path::new(file).extension().is_some_and(|extension| extension == "yaml" || extension == "yml");
+    let is_yaml = Path::new(file)
+        .extension()
+        .is_some_and(|extension| extension == "yaml" || extension == "yml");
     let first = content.trim_start_matches('\u{feff}').trim_start();
     let is_compose = || first.lines().any(|line| line.trim_end() == "services:");
     is_yaml
@@ -78,8 +80,9 @@ async fn print_notes(client: &Client, translation: &Translation) {
             used_ports.extend(ports.map(|port| (port, app.id.clone())));
         }
     }
-    for note in
-        bramble_compose::port_conflicts(&translation.apps, &used_ports).iter().chain(&translation.notes)
+    for note in bramble_compose::port_conflicts(&translation.apps, &used_ports)
+        .iter()
+        .chain(&translation.notes)
     {
         note!("note: {note}");
     }

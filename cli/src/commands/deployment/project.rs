@@ -124,7 +124,12 @@ impl Cluster {
         self.with_data.contains(&format!("/{group}/{service}"))
     }
 
-    fn group_for(&self, file: &[Value], project_name: Option<&str>, directory: &str) -> Result<String> {
+    fn group_for(
+        &self,
+        file: &[Value],
+        project_name: Option<&str>,
+        directory: &str,
+    ) -> Result<String> {
         let (desired, deployed) = (services(file), self.services_in(directory));
         let same =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
@@ -216,7 +221,11 @@ mod tests {
             let cluster =
                 Cluster { apps: fixture(apps("docker", owner, deployed).into()), with_data };
             let found = cluster.group_for(&apps("docker", None, file), project_name, "docker");
-            assert_eq!(found.ok().as_deref(), group, "{owner:?} {deployed}, then {project_name:?} {file}");
+            assert_eq!(
+                found.ok().as_deref(),
+                group,
+                "{owner:?} {deployed}, then {project_name:?} {file}"
+            );
         }
     }
 }

@@ -73,8 +73,8 @@ fn node_cpu_usage(
     seconds: f64,
 ) -> Vec<(String, f64)> {
     let cpus = |node: &NodeUsageView| {
-        let earlier = previous.iter().find(|entry| entry.id == node.id)?.measured.machine.busy_ms;
-        Some(busy(earlier, node.measured.machine.busy_ms, seconds))
+        let earlier = previous.iter().find(|entry| entry.id == node.id)?.measured.host.busy_ms;
+        Some(busy(earlier, node.measured.host.busy_ms, seconds))
     };
     now.iter().map(|entry| (entry.name.clone(), cpus(entry).unwrap_or_default())).collect()
 }
@@ -89,12 +89,17 @@ fn apps(
         let earlier =
             previous.iter().find(|entry| entry.id == node.id).map(|entry| &entry.measured);
         for task in &node.measured.tasks {
-            let earlier_task = earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
+            let earlier_task =
+                earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
             // A task that started after the previous sample used all its CPU time since then.
-            row.cpus += busy(earlier_task.map_or(0, |earlier_task| earlier_task.busy_ms), task.busy_ms, seconds);
+            row.cpus += busy(
+                earlier_task.map_or(0, |earlier_task| earlier_task.busy_ms),
+                task.busy_ms,
+                seconds,
+            );
         }
         for (app, traffic) in &node.measured.traffic {
             let Some(earlier_task) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
@@ -112,7 +117,7 @@ fn apps(
 fn render(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
     let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
     for ((name, cpus), node) in node_cpu_usage(previous, now, seconds).into_iter().zip(now) {
-        let host = &node.measured.machine;
+        let host = &node.measured.host;
         let memory = host.memory_bytes.saturating_sub(host.memory_available_bytes);
         let temperature = node.measured.vitals.temperature_c;
         table.row(vec![
@@ -170,7 +175,7 @@ mod tests {
             let node = HostUsage { cpus: 4, busy_ms, ..HostUsage::default() };
             let traffic = [(AppId::new("/web"), traffic)].into();
             let measured =
-                UsageReport { machine: node, tasks: vec![task], traffic, ..UsageReport::default() };
+                UsageReport { host: node, tasks: vec![task], traffic, ..UsageReport::default() };
             vec![NodeUsageView { id: "1".into(), name: "pi-1".into(), measured }]
         };
         let text = render(&at(1000, 5), &at(5000, 105), 2.0);

@@ -139,7 +139,7 @@ fn describe_exit(exit: &TaskExitView) -> Vec<String> {
     if exit.restarts > 0 {
         line.push_str(&format!(" and {} local restarts", exit.restarts));
     }
-    let output = exit.last_words.lines().map(|output| format!("    {output}"));
+    let output = exit.last_output.lines().map(|output| format!("    {output}"));
     std::iter::once(line).chain(output).collect()
 }
 
@@ -228,7 +228,7 @@ mod tests {
             exit_code: Some(3),
             seconds_ago,
             ran_seconds: Some(2),
-            last_words: "no such table\nbye".into(),
+            last_output: "no such table\nbye".into(),
             ..TaskExitView::default()
         };
         let earlier = Why { ends: vec![exit(900)], ..healthy.clone() };

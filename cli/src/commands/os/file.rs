@@ -36,9 +36,11 @@ impl UpdateFile {
     /// The file cannot be read, is not an update file, or is incomplete.
     pub async fn open(path: &Path) -> Result<Self> {
         let display_path = path.display();
-        let mut file =
-            tokio::fs::File::open(path).await.with_context(|| format!("failed to open {display_path}"))?;
-        let bytes = file.metadata().await.with_context(|| format!("failed to read {display_path}"))?.len();
+        let mut file = tokio::fs::File::open(path)
+            .await
+            .with_context(|| format!("failed to open {display_path}"))?;
+        let bytes =
+            file.metadata().await.with_context(|| format!("failed to read {display_path}"))?.len();
         let mut head = Vec::new();
         let read = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
         read.with_context(|| format!("failed to read {display_path}"))?;
@@ -49,7 +51,9 @@ impl UpdateFile {
             );
         };
         if bytes != HEADER_BYTES as u64 + head.length {
-            bail!("{display_path} is incomplete: its size ({bytes} bytes) does not match its header");
+            bail!(
+                "{display_path} is incomplete: its size ({bytes} bytes) does not match its header"
+            );
         }
         Ok(Self { path: path.into(), version: head.version, board: head.board, bytes })
     }

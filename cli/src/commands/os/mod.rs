@@ -61,7 +61,7 @@ fn table(views: &[OsView]) -> String {
             }
             Some(slots) => {
                 let unconfirmed = slots.trial_seconds_left.map(|left| {
-                    format!("unconfirmed; reverts to slot {} in {left} s", slots.lasting)
+                    format!("unconfirmed; reverts to slot {} in {left} s", slots.default)
                 });
                 let spare = slots.spare_version.as_deref();
                 vec![
@@ -90,7 +90,7 @@ mod tests {
             board: "pi".into(),
             version: "2".into(),
             slot: "b".into(),
-            lasting: "a".into(),
+            default: "a".into(),
             spare_version: Some("1".into()),
             trial_seconds_left: Some(90),
             writing: false,

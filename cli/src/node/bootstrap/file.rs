@@ -17,7 +17,7 @@ const USED_MARK: &str = "founding-used";
 /// # Errors
 /// The file is invalid or conflicts with other settings.
 pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<BootstrapFile>> {
-    let Some(path) = &config.founding else { return Ok(None) };
+    let Some(path) = &config.bootstrap_file else { return Ok(None) };
     let display_path = path.display();
     let file = match BootstrapFile::read(path) {
         Ok(file) => file,
@@ -64,7 +64,7 @@ fn is_forbidden(source: &io::Error) -> bool {
 /// Durably deletes the bootstrap file once the node is a member. If that fails, marks the file as
 /// used. The file is harmless on this node, because a member never bootstraps.
 pub fn consume(config: &NodeConfig, cluster_id: &str) {
-    let Some(path) = &config.founding else { return };
+    let Some(path) = &config.bootstrap_file else { return };
     let display_path = path.display();
     let file = match BootstrapFile::read(path) {
         Ok(file) => file,
@@ -92,7 +92,8 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
         Err(error) => {
             // If the marker cannot be written, the only effect is a repeated warning at the next
             // start.
-            let _ = std::fs::write(&mark, format!("{display_path} has founded cluster {cluster_id}\n"));
+            let _ =
+                std::fs::write(&mark, format!("{display_path} has founded cluster {cluster_id}\n"));
             tracing::warn!(file = %display_path, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
                  manually: another node could use it to create a second cluster");
         }

@@ -246,7 +246,11 @@ mod tests {
         let (mut silence, start) = (QuietPeriod::default(), Instant::now());
         for (at, observation, rounds, founds) in all {
             let now = start + Duration::from_secs(*at);
-            assert_eq!(silence.has_elapsed(*observation, now, *rounds), *founds, "at {at}: {observation:?}");
+            assert_eq!(
+                silence.has_elapsed(*observation, now, *rounds),
+                *founds,
+                "at {at}: {observation:?}"
+            );
         }
     }
 

@@ -10,7 +10,7 @@ struct TestCommandLine {
 
 struct Fixture {
     directory: tempfile::TempDir,
-    made: BootstrapFile,
+    bootstrap_file: BootstrapFile,
 }
 
 impl Fixture {
@@ -19,7 +19,7 @@ impl Fixture {
         let bootstrap = BootstrapFile::generate("home").expect("mints");
         let path = directory.path().join("f");
         std::fs::write(path, bootstrap.render().expose()).expect("writes");
-        Fixture { directory, made: bootstrap }
+        Fixture { directory, bootstrap_file: bootstrap }
     }
 
     fn data(&self) -> std::path::PathBuf {
@@ -45,7 +45,7 @@ impl Fixture {
         let path =
             Identity::key_path(&bramble_master::membership::bootstrap::identity_dir(&self.data()));
         let key = NodeKey::load_or_create(&path).expect("a key");
-        Provisional::of(&self.data()).begin(&self.made, &key).expect("begins");
+        Provisional::of(&self.data()).begin(&self.bootstrap_file, &key).expect("begins");
         key
     }
 
@@ -56,8 +56,11 @@ impl Fixture {
 
 fn bootstrap_state(bootstrapper: Option<Bootstrapper>, fixture: &Fixture) -> Option<(bool, bool)> {
     let bootstrapper = bootstrapper?;
-    assert!(bootstrapper.token == fixture.made.token);
-    assert_eq!(bootstrapper.cluster_id().as_deref(), Some(fixture.made.cluster_id.as_str()));
+    assert!(bootstrapper.token == fixture.bootstrap_file.token);
+    assert_eq!(
+        bootstrapper.cluster_id().as_deref(),
+        Some(fixture.bootstrap_file.cluster_id.as_str())
+    );
     Some((bootstrapper.can_bootstrap, bootstrapper.bootstrapped))
 }
 
@@ -78,7 +81,7 @@ fn an_interrupted_bootstrap_resumes() {
     fixture.remove("master/ca.key");
     assert_eq!(bootstrap_state(fixture.prepared(true), &fixture), Some((true, false)));
     let bootstrapper = fixture.prepared(false).expect("it knows the token");
-    assert!(!bootstrapper.can_bootstrap && bootstrapper.token == fixture.made.token);
+    assert!(!bootstrapper.can_bootstrap && bootstrapper.token == fixture.bootstrap_file.token);
     // Interrupted before the certificate was written. The bootstrap file is no longer needed,
     // because its content is in the data directory.
     let fixture = Fixture::new();
@@ -131,9 +134,9 @@ fn a_used_file_is_removed_and_a_foreign_one_is_not() {
     std::fs::create_dir_all(fixture.data()).expect("a directory");
     consume(&config, "another-cluster");
     assert!(path.exists());
-    consume(&config, &fixture.made.cluster_id);
+    consume(&config, &fixture.bootstrap_file.cluster_id);
     assert!(!path.exists() && !has(&fixture.data(), "founding-used"));
-    consume(&config, &fixture.made.cluster_id);
+    consume(&config, &fixture.bootstrap_file.cluster_id);
 }
 
 fn has(directory: &Path, name: &str) -> bool {

@@ -49,6 +49,7 @@ impl State {
     /// Returns the misplaced tasks with goal `Running`, with their apps.
     pub(crate) fn misplaced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
         let desired = self.instances.values().filter(|i| i.goal == Goal::Running);
-        desired.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))
+        desired
+            .filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))
     }
 }

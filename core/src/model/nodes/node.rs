@@ -33,10 +33,12 @@ pub struct Cluster {
     pub ca_certificate: Vec<u8>,
     /// Lower-case hex SHA-256 of the join secret: the token itself is never stored here.
     pub join_secret_sha256: String,
-    pub founded_at: Time,
+    #[serde(rename = "founded_at")]
+    pub created_at: Time,
     /// The CA's private key, encrypted with the data key, so that every master can admit nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authority: Option<Sealed>,
+    #[serde(rename = "authority")]
+    pub ca_key: Option<Sealed>,
     /// The join token, also encrypted, so that every master can show it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<Sealed>,
@@ -84,7 +86,8 @@ pub struct NewKeys {
     pub secrets: BTreeMap<String, (u64, Sealed)>,
     /// DER.
     pub ca_certificate: Vec<u8>,
-    pub authority: Sealed,
+    #[serde(rename = "authority")]
+    pub ca_key: Sealed,
     pub join_secret_sha256: String,
     pub join_token: Sealed,
 }

@@ -41,10 +41,12 @@ pub struct Offer {
     pub occupied_ports: Vec<u16>,
     /// Permissions that the node denies; empty if an older agent does not report them.
     #[serde(default)]
-    pub forbids: BTreeSet<Permission>,
+    #[serde(rename = "forbids")]
+    pub denied: BTreeSet<Permission>,
     /// The agent does not restart finished job runs. Older agents do.
     #[serde(default)]
-    pub knows_jobs: bool,
+    #[serde(rename = "knows_jobs")]
+    pub supports_jobs: bool,
 }
 
 impl Offer {
@@ -52,7 +54,7 @@ impl Offer {
     pub fn mark_devices(&mut self, allocated: &[HeldDevice], in_use: bool) {
         for device in self.devices.iter_mut().filter(|device| !device.shared) {
             if allocated.iter().any(|allocated| allocated.key == device.key) {
-                device.taken = in_use;
+                device.in_use = in_use;
             }
         }
     }

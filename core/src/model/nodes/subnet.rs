@@ -10,7 +10,8 @@ pub struct SubnetShare {
     /// The zero-based subnet index, unique per agent.
     pub number: u16,
     /// The number of subnets allocated so far. Any lower index may belong to another agent.
-    pub given: u16,
+    #[serde(rename = "given")]
+    pub assigned: u16,
 }
 
 impl State {
@@ -19,7 +20,7 @@ impl State {
     pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetShare> {
         let number = *self.subnets.get(agent_id)?;
         let allocated = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
-        Some(SubnetShare { number, given: allocated })
+        Some(SubnetShare { number, assigned: allocated })
     }
 
     /// Allocates the lowest free subnet to an agent, unless it already has one.

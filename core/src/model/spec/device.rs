@@ -37,7 +37,8 @@ pub struct OfferedDevice {
     /// addresses of a bus.
     pub shared: bool,
     /// Whether a task already holds the device.
-    pub taken: bool,
+    #[serde(rename = "taken")]
+    pub in_use: bool,
 }
 
 /// A device allocated to a task.

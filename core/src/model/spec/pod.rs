@@ -156,9 +156,7 @@ impl PodCommand {
     pub fn as_line(&self) -> String {
         match self {
             PodCommand::Shell(line) => line.clone(),
-            PodCommand::Argv(args) => {
-                args.iter().map(|w| quoted(w)).collect::<Vec<_>>().join(" ")
-            }
+            PodCommand::Argv(args) => args.iter().map(|w| quoted(w)).collect::<Vec<_>>().join(" "),
         }
     }
 }

@@ -26,7 +26,8 @@ impl App {
     /// and 8).
     pub fn port_requests(&self) -> Vec<PortRequest> {
         if let Some(pod) = &self.pod {
-            let requested = pod.endpoints().filter_map(|(_, e)| e.host_port.map(|p| (p, e.protocol)));
+            let requested =
+                pod.endpoints().filter_map(|(_, e)| e.host_port.map(|p| (p, e.protocol)));
             return requested
                 .map(|(port, protocol)| PortRequest {
                     fixed: (port != 0).then_some(port),

@@ -60,7 +60,8 @@ pub struct TaskSpec {
     pub secrets: Vec<TaskSecret>,
     /// How the agent treats the task while disconnected.
     #[serde(default)]
-    pub alone: DisconnectPolicy,
+    #[serde(rename = "alone")]
+    pub disconnect: DisconnectPolicy,
     /// Devices of the agent that the task gets.
     #[serde(default)]
     pub devices: Vec<TaskDevice>,
@@ -91,7 +92,7 @@ impl TaskSpec {
 
     /// Lets the task and its containers run without a lease.
     pub fn waive_lease(&mut self) {
-        self.alone.leased = false;
+        self.disconnect.leased = false;
         self.pod.iter_mut().for_each(|container| container.spec.waive_lease());
     }
 }
@@ -135,7 +136,8 @@ impl DisconnectPolicy {
 pub enum ExitPolicy {
     /// Always restart (apps).
     #[default]
-    Again,
+    #[serde(rename = "Again")]
+    Always,
     /// Retry up to this many times on failure (jobs).
     Retry { times: u32 },
 }
@@ -147,7 +149,7 @@ impl Default for DisconnectPolicy {
             leased: false,
             irreplaceable: false,
             stop_after_ms: None,
-            after_end: ExitPolicy::Again,
+            after_end: ExitPolicy::Always,
             fenced: false,
         }
     }

@@ -31,7 +31,8 @@ pub struct TaskExit {
     /// The number of local restarts by the agent.
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error.
-    pub last_words: String,
+    #[serde(rename = "last_words")]
+    pub last_output: String,
     /// `None` before [`crate::level::EXIT_REASONS`], or if the agent did not report one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<ExitReason>,
@@ -64,12 +65,12 @@ impl AppRecord {
             versions: Vec::new(),
             delay: <_>::default(),
             last_failure: None,
-            ends: Vec::new(),
+            exits: Vec::new(),
             failures: BTreeMap::new(),
-            worked: <_>::default(),
-            taken_back: None,
+            known_good: <_>::default(),
+            last_rollback: None,
             notes: <_>::default(),
-            sleeps: false,
+            scaled_to_zero: false,
         }
     }
 
@@ -82,9 +83,9 @@ impl AppRecord {
             let before = if ran_well { 0 } else { failures.count };
             *failures = Failures { count: before.saturating_add(1), last: exit.at };
         }
-        self.ends.push(exit);
-        let surplus = self.ends.len().saturating_sub(EXITS_MAX as usize);
-        self.ends.drain(..surplus);
+        self.exits.push(exit);
+        let surplus = self.exits.len().saturating_sub(EXITS_MAX as usize);
+        self.exits.drain(..surplus);
     }
 
     /// Returns the agents to avoid because the app recently failed there repeatedly, with the
@@ -106,7 +107,7 @@ impl AppRecord {
             let earlier = self.versions.iter().map(Arc::as_ref).rev();
             earlier.filter(|v| v.last_config_change != config && !v.has_config_of(&self.app))
         };
-        let worked = others().find(|version| self.worked.contains(&version.last_config_change));
-        worked.or_else(|| others().next().filter(|_| self.worked.is_empty()))
+        let worked = others().find(|version| self.known_good.contains(&version.last_config_change));
+        worked.or_else(|| others().next().filter(|_| self.known_good.is_empty()))
     }
 }

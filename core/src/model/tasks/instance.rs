@@ -248,7 +248,8 @@ pub struct TaskStatus {
     pub restarts: u32,
     /// The last lines that the task wrote to standard error; set only when the task has failed.
     #[serde(default)]
-    pub last_words: String,
+    #[serde(rename = "last_words")]
+    pub last_output: String,
     /// Set only in a terminal status, and only by agents that support it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<crate::model::ExitReason>,

@@ -114,7 +114,9 @@ impl App {
             VolumeSource::Persistent { size_mib, .. } => Some((&v.name, size_mib)),
             _ => None,
         });
-        app_volumes.chain(of_pod).map(|(path, mib)| (path.as_str(), mib.saturating_mul(BYTES_PER_MIB)))
+        app_volumes
+            .chain(of_pod)
+            .map(|(path, mib)| (path.as_str(), mib.saturating_mul(BYTES_PER_MIB)))
     }
 
     /// The resources that the volumes of a new instance take.
@@ -136,9 +138,11 @@ impl State {
     /// apps, and released volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
         let active = self.instances.values().filter_map(|i| i.reservation.as_ref());
-        let retained = active.chain(self.kept.values().map(|retained| &retained.reservation));
+        let retained =
+            active.chain(self.retained_data.values().map(|retained| &retained.reservation));
         let retained = retained.map(|r| (&r.agent_id, r.resources()));
-        let released = self.given_up.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
+        let released =
+            self.released_volumes.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
         let mut reserved: BTreeMap<&AgentId, Resources> = BTreeMap::new();
         for (agent_id, resources) in retained.chain(released) {
             let sum = reserved.entry(agent_id).or_default();

@@ -30,7 +30,7 @@ const FOREVER: Toleration = Toleration { inactive: None, expunge: None };
 impl State {
     /// Returns whether a task's agent is unreachable.
     pub fn is_unreachable(&self, task: &Task) -> bool {
-        self.away.contains_key(&task.agent_id)
+        self.unreachable_since.contains_key(&task.agent_id)
     }
 
     /// Returns whether an instance has been unreachable for so long that it no longer counts.
@@ -51,7 +51,7 @@ impl State {
     /// later if its app says so. An instance with volumes waits for the agent that has them.
     pub fn toleration(&self, instance: &Instance) -> Option<Toleration> {
         let task = instance.task.as_ref()?;
-        let since = *self.away.get(&task.agent_id)?;
+        let since = *self.unreachable_since.get(&task.agent_id)?;
         let now = Toleration { inactive: Some(since), expunge: Some(since) };
         let Some(app) = self.app_of(instance) else { return Some(now) };
         if instance.reservation.is_some() || app.is_resident() {
@@ -79,7 +79,7 @@ impl State {
     /// Returns the instances on unreachable agents with their tolerations, in id order.
     pub fn unreachable_instances(&self) -> impl Iterator<Item = (&Instance, Toleration)> {
         // Skip the scan in the common case that all agents are reachable.
-        let some = !self.away.is_empty();
+        let some = !self.unreachable_since.is_empty();
         let all = self.instances.values().filter(move |_| some);
         all.filter_map(|instance| Some((instance, self.toleration(instance)?)))
     }

@@ -34,8 +34,8 @@ fn offer(agent: &str, cpus_milli: u64) -> Offer {
         vitals: <_>::default(),
         own_ports: vec![],
         occupied_ports: vec![],
-        forbids: <_>::default(),
-        knows_jobs: true,
+        denied: <_>::default(),
+        supports_jobs: true,
     }
 }
 

@@ -27,8 +27,8 @@ fn three_nodes() -> State {
         id: "id".into(),
         ca_certificate: vec![1],
         join_secret_sha256: "old".into(),
-        founded_at: Time(0),
-        authority: Some(sealed(1)),
+        created_at: Time(0),
+        ca_key: Some(sealed(1)),
         join_token: Some(sealed(2)),
         previous: Vec::new(),
         rotation_due: false,
@@ -99,9 +99,9 @@ fn removing_a_node_deletes_its_agent_state() {
         reach: <_>::default(),
     };
     state.agents.insert(agent_id.clone(), agent);
-    state.away.insert(agent_id.clone(), Time(1));
+    state.unreachable_since.insert(agent_id.clone(), Time(1));
     state.agent_settings.insert(agent_id.clone(), AgentSettings::default());
-    state.given_up.entry(agent_id.clone()).or_default();
+    state.released_volumes.entry(agent_id.clone()).or_default();
     let app_id = AppId::new("/x");
     for (id, on) in [("here", "c"), ("there", "a")] {
         let id = InstanceId::new(id);
@@ -117,8 +117,8 @@ fn removing_a_node_deletes_its_agent_state() {
     let removed = Event::InstanceRemoved { instance_id: InstanceId::new("here"), app_id };
     assert_eq!(events.last(), Some(&removed));
     assert_eq!(state.instances.keys().map(|id| id.as_str()).collect::<Vec<_>>(), ["there"]);
-    assert!(state.agents.is_empty() && state.away.is_empty());
-    assert!(state.agent_settings.is_empty() && state.given_up.is_empty());
+    assert!(state.agents.is_empty() && state.unreachable_since.is_empty());
+    assert!(state.agent_settings.is_empty() && state.released_volumes.is_empty());
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn keys(replaces: &str, version: u64) -> NewKeys {
         data_key: DataKey { id: "l".into(), copies },
         secrets: [("s".to_string(), (version, sealed(5)))].into(),
         ca_certificate: vec![2],
-        authority: sealed(7),
+        ca_key: sealed(7),
         join_secret_sha256: "newest".into(),
         join_token: sealed(8),
     }
@@ -162,7 +162,7 @@ fn keys_are_replaced_all_at_once_or_not_at_all() {
     replace_keys(&mut state, &keys("k", 7)).expect("replaced");
     let cluster = state.cluster.as_ref().expect("founded");
     assert_eq!((cluster.ca_certificate.as_slice(), &cluster.previous), (&[2][..], &vec![vec![1]]));
-    assert_eq!(cluster.authority, Some(sealed(7)));
+    assert_eq!(cluster.ca_key, Some(sealed(7)));
     assert!(!cluster.rotation_due);
     let key = state.data_key.as_ref().expect("a key");
     assert_eq!((key.id.as_str(), key.copies.len()), ("l", 1), "only members have a copy");

@@ -102,7 +102,10 @@ mod tests {
         assert!(!users.authenticate(&HeaderMap::new(), &user(hash)).await);
         // An invalid hash matches no password, not even its own text.
         for bad in ["", "secret", "$6$rounds=999999999$saltsalt$x"] {
-            assert!(!users.authenticate(&auth_headers(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
+            assert!(
+                !users.authenticate(&auth_headers(&format!("joe:{bad}")), &user(bad)).await,
+                "{bad}"
+            );
         }
     }
 }

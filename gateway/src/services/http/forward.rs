@@ -75,7 +75,9 @@ impl HttpProxy {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target((host, path), client_info).await else { break };
+                let Some(present) = self.wake_target((host, path), client_info).await else {
+                    break;
+                };
                 target = present;
                 servers = self.connections.ranked(&target, client_info.client.ip());
             }

@@ -196,8 +196,10 @@ impl HttpProxy {
         match first == HTTP2_PREFACE {
             true => Box::pin(self.serve_http2(stream, client_info)).await,
             false => {
-                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, client_info))
-                    .await
+                keep_alive::serve(stream, |stream, first| {
+                    self.serve_http1(stream, first, client_info)
+                })
+                .await
             }
         }
     }
@@ -209,14 +211,21 @@ impl HttpProxy {
         match stream.get_ref().1.alpn_protocol() {
             Some(b"h2") => Box::pin(self.serve_http2(stream, client_info)).await,
             _ => {
-                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, client_info))
-                    .await
+                keep_alive::serve(stream, |stream, first| {
+                    self.serve_http1(stream, first, client_info)
+                })
+                .await
             }
         }
     }
 
     /// Serves HTTP/1 requests until the connection is idle.
-    async fn serve_http1<S>(&self, stream: S, first: Bytes, client_info: ClientInfo) -> Option<(S, Bytes)>
+    async fn serve_http1<S>(
+        &self,
+        stream: S,
+        first: Bytes,
+        client_info: ClientInfo,
+    ) -> Option<(S, Bytes)>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {

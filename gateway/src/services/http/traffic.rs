@@ -198,7 +198,7 @@ impl Counters {
         let (mut apps, now) = (counted.apps.clone(), Instant::now());
         for (app, in_flight) in &counted.in_flight {
             let ms = u64::try_from(in_flight.total(now).as_millis()).ok();
-            apps.entry(app.clone()).or_default().under_way_ms = ms;
+            apps.entry(app.clone()).or_default().in_flight_ms = ms;
         }
         Traffic {
             seconds: self.since.elapsed().as_secs(),
@@ -255,7 +255,7 @@ mod tests {
         let mut in_flight = vec![counters.start_request(&web), counters.start_request(&web)];
         for expected in [2000, 3000, 3000] {
             tokio::time::advance(Duration::from_secs(1)).await;
-            assert_eq!(counters.report(false).apps[&web].under_way_ms, Some(expected));
+            assert_eq!(counters.report(false).apps[&web].in_flight_ms, Some(expected));
             in_flight.pop();
         }
     }

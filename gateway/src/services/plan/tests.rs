@@ -11,7 +11,7 @@ fn local_node() -> NodeNetwork {
         services: Some("inet test".into()),
         reach: Some(HERE.into()),
         published: vec![PortForward { udp: false, port: 31_001, to }],
-        held: vec![31_001, 31_002, 8000],
+        task_ports: vec![31_001, 31_002, 8000],
         ..NodeNetwork::default()
     }
 }
@@ -70,7 +70,8 @@ fn host_ports_in_use_are_not_taken_over() {
         HostObservation { tcp: [22].into(), udp: [10_001].into(), ..HostObservation::default() };
     let of = |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
     let remote = [([10, 0, 0, 2], 31_005)];
-    for (port, is_served) in [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
+    for (port, is_served) in
+        [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
     {
         let plan = of(port, &remote);
         assert_eq!(servers(&plan, port).is_some(), is_served, "{port}");
@@ -98,7 +99,8 @@ fn labels_and_settings_limit_port_exposure() {
         (Nobody, Network, None),
     ] {
         let node_network = NodeNetwork { open_to: setting, ..local_node() };
-        let plan = plan(vec![service(port(label), &[])], &node_network, &HostObservation::default());
+        let plan =
+            plan(vec![service(port(label), &[])], &node_network, &HostObservation::default());
         let found = plan.ports.get(&(Transport::Tcp, 80)).map(|target| target.options.open_to);
         assert_eq!(found, want);
     }
@@ -113,7 +115,7 @@ fn a_virtual_address_adds_a_port_that_apps_can_share() {
         service(port(10_001), &[([10, 0, 0, 3], 31_006)]),
         // An older app has the port.
         service(
-            ServicePort { taken: [(10_000, AppId::new("/0"))].into(), ..tcp(10_000) },
+            ServicePort { conflicts: [(10_000, AppId::new("/0"))].into(), ..tcp(10_000) },
             &[([10, 0, 0, 4], 31_007)],
         ),
     ];

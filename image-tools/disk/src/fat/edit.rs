@@ -205,7 +205,8 @@ impl<D: Read + Write + Seek> Editor<D> {
         let cluster_count = bytes.div_ceil(self.geometry.cluster_bytes()) as usize;
         let free = self.table.iter().enumerate().skip(FIRST_CLUSTER as usize);
         let free = free.filter(|(_, entry)| *entry & CLUSTER_BITS == 0);
-        let clusters: Vec<u32> = free.map(|(cluster, _)| cluster as u32).take(cluster_count).collect();
+        let clusters: Vec<u32> =
+            free.map(|(cluster, _)| cluster as u32).take(cluster_count).collect();
         if clusters.len() < cluster_count {
             return Err(FatError::Full(
                 (cluster_count - clusters.len()) as u64 * self.geometry.cluster_bytes(),

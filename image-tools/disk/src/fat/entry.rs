@@ -42,17 +42,17 @@ impl Name {
         let (stem, extension) = (short_part(stem), short_part(extension));
         let exact = join(&stem, &extension);
         let fits = stem.len() <= 8 && extension.len() <= 3 && !stem.is_empty();
-        let short =
-            if fits && display_name(&exact).eq_ignore_ascii_case(long) && used.insert(exact) {
-                exact
-            } else {
-                let numbered = |number: u32| {
-                    let tail = format!("~{number}");
-                    let stem = &stem[..stem.len().min(8 - tail.len())];
-                    join(&format!("{stem}{tail}"), &extension)
-                };
-                (1..=NUMBER_MAX).map(numbered).find(|short| used.insert(*short)).ok_or_else(bad)?
+        let short = if fits && display_name(&exact).eq_ignore_ascii_case(long) && used.insert(exact)
+        {
+            exact
+        } else {
+            let numbered = |number: u32| {
+                let tail = format!("~{number}");
+                let stem = &stem[..stem.len().min(8 - tail.len())];
+                join(&format!("{stem}{tail}"), &extension)
             };
+            (1..=NUMBER_MAX).map(numbered).find(|short| used.insert(*short)).ok_or_else(bad)?
+        };
         Ok(Name { long: long.into(), short })
     }
 

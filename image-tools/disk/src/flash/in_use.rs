@@ -81,12 +81,15 @@ pub fn in_use_reason(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Opt
             fields.get(2).is_some_and(|field| **field == number && !number.is_empty())
                 || source.is_some_and(|source| *source == format!("/dev/{part_name}"))
         });
-        if let Some(mount_point) = mounted.and_then(|fields| fields.get(4).map(ToString::to_string)) {
+        if let Some(mount_point) = mounted.and_then(|fields| fields.get(4).map(ToString::to_string))
+        {
             return Some(match mount_point.as_str() {
                 "/" | "/boot" | "/usr" | "/var" | "/home" => {
                     format!("holds this host's {mount_point}. Pass the SD card device")
                 }
-                _ => format!("is in use: {part_name} is mounted at {mount_point}. Unmount it first"),
+                _ => {
+                    format!("is in use: {part_name} is mounted at {mount_point}. Unmount it first")
+                }
             });
         }
         if swaps.lines().any(|line| line.starts_with(&format!("/dev/{part_name} "))) {

@@ -117,7 +117,8 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
 fn files_that_are_not_node_images_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
-    let check_file = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
+    let check_file =
+        |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
     fs::write(path("notes.txt"), "do not lose me").unwrap();
     assert!(
         check_file(&path("notes.txt"), dir.path())

@@ -224,7 +224,8 @@ impl<'a> Reader<'a> {
     /// Reports an unknown key and suggests the closest known one.
     pub fn unknown(&mut self, value: &Value<'_>, valid_keys: &[&str]) {
         let key = value.name.rsplit('.').next().unwrap_or_default();
-        let suggestion = valid_keys.iter().find(|valid_keys| distance(key, valid_keys) <= TYPO_DISTANCE_MAX);
+        let suggestion =
+            valid_keys.iter().find(|valid_keys| distance(key, valid_keys) <= TYPO_DISTANCE_MAX);
         let hint = match suggestion {
             Some(suggestion) => format!("did you mean {suggestion}?"),
             None => format!("valid keys: {}", valid_keys.join(", ")),

@@ -98,7 +98,13 @@ impl Network {
         self.wifi_started_at.iter().filter(lost).map(to_message).collect()
     }
 
-    fn set_up(&mut self, interface_name: &str, config: &NodeConfig, hostname: &str, services: &mut Services) {
+    fn set_up(
+        &mut self,
+        interface_name: &str,
+        config: &NodeConfig,
+        hostname: &str,
+        services: &mut Services,
+    ) {
         if is_wifi(interface_name) {
             let Some(wifi) = &config.wifi else { return };
             match wifi::supplicant(interface_name, wifi) {
@@ -115,8 +121,10 @@ impl Network {
         }
         if is_wifi(interface_name) {
             // The driver accepts this only while the interface is up.
-            let iw =
-                ServiceSpec::background(&format!("iw {interface_name}"), wifi::disable_power_saving(interface_name));
+            let iw = ServiceSpec::background(
+                &format!("iw {interface_name}"),
+                wifi::disable_power_saving(interface_name),
+            );
             services.add(ServiceSpec { once: true, logged: true, ..iw });
         }
         // If Wi-Fi is configured, the static address goes to the Wi-Fi interface unless the

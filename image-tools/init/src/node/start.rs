@@ -106,7 +106,7 @@ impl Node {
             staging: Arc::default(),
             signals,
             events,
-            requests: requests,
+            requests,
             wake,
             pending_shutdown: None,
         })

@@ -69,7 +69,10 @@ fn every_mistake_is_reported_with_its_location_and_a_fix() {
         ("a: {\n", "f.yaml"),
     ] {
         let message = parse(text, "f.yaml").unwrap_err().to_string();
-        assert!(message.contains(want) && message.starts_with("f.yaml: "), "{text:?} says {message:?}");
+        assert!(
+            message.contains(want) && message.starts_with("f.yaml: "),
+            "{text:?} says {message:?}"
+        );
     }
     let many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();
     assert!(parse(&many, "f").unwrap_err().to_string().contains("no free address for m55"));

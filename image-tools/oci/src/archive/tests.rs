@@ -251,7 +251,9 @@ fn every_truncation_is_refused_and_leaves_nothing() {
         }
         for compress in [gzip, zstd] {
             let compressed = compress(&archive);
-            for cut in (0..compressed.len()).step_by(compressed.len() / 40).chain([compressed.len() - 1]) {
+            for cut in
+                (0..compressed.len()).step_by(compressed.len() / 40).chain([compressed.len() - 1])
+            {
                 refused(&store, compressed[..cut].to_vec());
             }
         }

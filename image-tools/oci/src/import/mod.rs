@@ -230,7 +230,9 @@ impl Import {
             }
         }
         match self.name.digest() {
-            Some(expected) if expected != parts.digest() && index_digest.as_ref() != Some(expected) => {
+            Some(expected)
+                if expected != parts.digest() && index_digest.as_ref() != Some(expected) =>
+            {
                 Err(ImportError::OtherImage(expected.clone()))
             }
             _ => Ok(VerifiedDocuments { config, index_digest, documents }),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 struct Node {
     store: Arc<Store>,
     /// Blobs are truncated at this offset.
-    cut: AtomicU64,
+    truncate_at: AtomicU64,
     /// One byte is wrong in each blob over a kilobyte.
     corrupt: AtomicBool,
     opened: Mutex<Vec<(Digest, u64)>>,
@@ -19,7 +19,7 @@ fn node() -> Node {
     let dir = tempfile::tempdir().unwrap();
     Node {
         store: Store::open(dir.path()).unwrap(),
-        cut: AtomicU64::new(u64::MAX),
+        truncate_at: AtomicU64::new(u64::MAX),
         corrupt: AtomicBool::new(false),
         opened: Mutex::default(),
         _dir: dir,
@@ -59,7 +59,7 @@ impl BlobSource for Node {
             self.store.open_blob(blob).unwrap().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(offset)).unwrap();
-        let limit = self.cut.load(Ordering::SeqCst).saturating_sub(offset);
+        let limit = self.truncate_at.load(Ordering::SeqCst).saturating_sub(offset);
         file.take(limit).read_to_end(&mut bytes).unwrap();
         if size > 1024 {
             self.opened.lock().unwrap().push((blob.clone(), offset));
@@ -124,7 +124,7 @@ async fn a_transfer_goes_on_where_it_broke_off_also_from_another_node() {
     for holder in [&from, &other] {
         holder.load(&docker_save_old(&large(), &["x"]));
     }
-    from.cut.store(30_000, Ordering::SeqCst);
+    from.truncate_at.store(30_000, Ordering::SeqCst);
     let error = import_from(&to, &from, "x").await.unwrap_err();
     assert!(matches!(error, ImportError::Transfer { .. }), "{error:?}");
     assert!(!error.is_corrupt() && !error.is_local());
@@ -148,9 +148,9 @@ async fn blobs_that_came_whole_do_not_come_again() {
     let (from, to) = (node(), node());
     from.load(&docker_save_old(&large(), &["x"]));
     // Only the lower layer is longer than this.
-    from.cut.store(50_000, Ordering::SeqCst);
+    from.truncate_at.store(50_000, Ordering::SeqCst);
     import_from(&to, &from, "x").await.unwrap_err();
-    from.cut.store(u64::MAX, Ordering::SeqCst);
+    from.truncate_at.store(u64::MAX, Ordering::SeqCst);
     from.offsets();
     import_from(&to, &from, "x").await.unwrap();
     let offsets = from.offsets();
@@ -173,7 +173,7 @@ async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
     assert_eq!(bad.offsets(), [0], "asked once");
 
     // The bad node leaves a corrupt partial file, which must not be blamed on the good node.
-    bad.cut.store(10_000, Ordering::SeqCst);
+    bad.truncate_at.store(10_000, Ordering::SeqCst);
     import_from(&to, &bad, "x").await.unwrap_err();
     import_from(&to, &good, "x").await.unwrap();
     assert_eq!(good.offsets(), [10_000, 0]);

@@ -69,7 +69,8 @@ impl Store {
                 return None;
             }
             let (dir, _) = has.find(|(_, implied)| !implied.contains(path))?;
-            let metadata = dir.join(path).symlink_metadata().ok().filter(std::fs::Metadata::is_dir)?;
+            let metadata =
+                dir.join(path).symlink_metadata().ok().filter(std::fs::Metadata::is_dir)?;
             let (mode, uid, gid) = (metadata.mode() & 0o7777, metadata.uid(), metadata.gid());
             Some(DirectoryOwner { path: Path::new("/").join(path), mode, uid, gid })
         };

@@ -85,8 +85,9 @@ fn create_link(
     let names = rootdir::clean(path).unwrap_or_default();
     let target_path = rootdir::clean(target).unwrap_or_default();
     // The target may be in the layer itself, if another link has created it there.
-    let in_layer =
-        RootDir::open(layer).and_then(|mut root| lookup(&mut root, &target_path)).map_err(linking())?;
+    let in_layer = RootDir::open(layer)
+        .and_then(|mut root| lookup(&mut root, &target_path))
+        .map_err(linking())?;
     let found = match in_layer {
         Lookup::File(parent, name) => Some((parent, name)),
         Lookup::Hidden | Lookup::Transparent => find(below, &target_path).map_err(linking())?,

@@ -309,7 +309,8 @@ impl Store {
         }
         let marker = self.marker(object);
         File::create(&marker).map_err(failed("failed to create marker", &marker))?;
-        std::fs::rename(staged, &destination).map_err(failed("failed to move content to", &destination))
+        std::fs::rename(staged, &destination)
+            .map_err(failed("failed to move content to", &destination))
     }
 
     /// Adds images to the index durably, so that they survive a power failure.

@@ -71,10 +71,11 @@ impl Credentials {
 /// Returns only the headers that carry credentials.
 pub(super) fn credential_headers(headers: &HeaderMap) -> HeaderMap {
     let names = [AUTHORIZATION, COOKIE].into_iter();
-    names.flat_map(|name| {
-        headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone()))
-    })
-    .collect()
+    names
+        .flat_map(|name| {
+            headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone()))
+        })
+        .collect()
 }
 
 /// Returns the web UI's session token, if any.

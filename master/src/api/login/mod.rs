@@ -246,7 +246,8 @@ async fn verify(
         let (address, owned_credentials) = (peer.address(), credentials.clone());
         // The check continues if the client disconnects. If it takes longer than the client's
         // timeout, the retry finds the cached result.
-        let check = tokio::spawn(async move { logins.check(&store, address, &owned_credentials).await });
+        let check =
+            tokio::spawn(async move { logins.check(&store, address, &owned_credentials).await });
         name = check.await.map_err(|_| ApiError::TooManyRequests)??;
     }
     let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
@@ -271,7 +272,7 @@ pub(crate) async fn verify_submitted(
 }
 
 fn login(state: &State, name: &str) -> Option<Arc<Login>> {
-    let permissions = state.users.get(name)?.rights.clone();
+    let permissions = state.users.get(name)?.permissions.clone();
     Some(Arc::new(Login { name: name.to_string(), permissions }))
 }
 

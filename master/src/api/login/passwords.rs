@@ -43,7 +43,7 @@ pub(super) struct Passwords {
 /// A permit to check a password.
 pub(super) struct CheckPermit<'a> {
     _checking: tokio::sync::MutexGuard<'a, ()>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 struct CacheEntry {
@@ -66,7 +66,7 @@ impl Passwords {
     /// Waits for a permit. Returns `None` if the queue is full.
     pub async fn acquire(&self) -> Option<CheckPermit<'_>> {
         let _place = self.queue.clone().try_acquire_owned().ok()?;
-        Some(CheckPermit { _checking: self.checking.lock().await, _place })
+        Some(CheckPermit { _checking: self.checking.lock().await, _permit: _place })
     }
 
     /// Returns the user of cached credentials.
@@ -149,7 +149,8 @@ fn user_for_token(
     now: Time,
 ) -> Option<(String, (Time, u64), Option<u64>)> {
     let hash = token_hash(token);
-    let mut users = state.users.iter().filter(|(candidate, _)| name.is_none_or(|name| name == *candidate));
+    let mut users =
+        state.users.iter().filter(|(candidate, _)| name.is_none_or(|name| name == *candidate));
     users.find_map(|(user_name, user)| {
         let mut tokens = user.tokens.values();
         let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;

@@ -113,7 +113,7 @@ impl CredentialHash {
                 user.tokens.values().any(|token| token.sha256 == *hash && token.is_valid_at(now))
             }
         };
-        valid && covers(&user.rights, &login.permissions)
+        valid && covers(&user.permissions, &login.permissions)
     }
 }
 

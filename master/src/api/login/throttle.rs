@@ -53,7 +53,8 @@ impl LoginThrottle {
         }
         if failed.len() >= ADDRESSES_MAX {
             failed.retain(|_, entry| now.duration_since(entry.last) < RESET_AFTER);
-            let oldest = failed.iter().min_by_key(|(_, entry)| entry.last).map(|(address, _)| *address);
+            let oldest =
+                failed.iter().min_by_key(|(_, entry)| entry.last).map(|(address, _)| *address);
             if failed.len() >= ADDRESSES_MAX {
                 oldest.map(|address| failed.remove(&address));
             }

@@ -139,7 +139,7 @@ fn names(call: &RequestContext) -> DnsRecords {
     call.api().store.read(|state| {
         let agents = state.agents.values().filter_map(|agent| {
             let (name, ip) = (agent.name.clone(), services::address(state, &agent.id)?);
-            Some(NodeAddress { name, ip, agent: true, master: false, leads: false })
+            Some(NodeAddress { name, ip, agent: true, master: false, is_leader: false })
         });
         let nodes = Arc::new(agents.collect());
         DnsRecords::of(ServiceTable {
@@ -223,7 +223,7 @@ impl View<'_> {
     fn state(&self, masters: &[Master]) -> Value {
         let (ip, port) = (leader(masters), self.call.shared.port);
         let pid = format!("master@{ip}:{port}");
-        let founded = self.state.cluster.as_ref().map(|cluster| cluster.founded_at);
+        let founded = self.state.cluster.as_ref().map(|cluster| cluster.created_at);
         let active = self.state.agents.values().filter(|agent| agent.reachable).count();
         json!({
             "id": self.call.api().node_id.as_str(),
@@ -383,7 +383,7 @@ impl View<'_> {
             .state
             .apps
             .values()
-            .flat_map(|record| record.ends.iter().map(move |exit| (record, exit)));
+            .flat_map(|record| record.exits.iter().map(move |exit| (record, exit)));
         all.map(|(record, exit)| self.completed_task(record, exit)).collect()
     }
 

@@ -61,7 +61,8 @@ pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiErr
         return Ok(agent);
     }
     let by_name: Vec<&Agent> = state.agents.values().filter(|a| a.name == name).collect();
-    let by_id_prefix = || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
+    let by_id_prefix =
+        || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
     let found: Vec<&Agent> = if by_name.is_empty() { by_id_prefix() } else { by_name };
     match found.as_slice() {
         [] => Err(ApiError::AgentUnknown(name.into())),

@@ -48,7 +48,7 @@ fn view(deployment: &Deployment, state: &State) -> DeploymentView {
         current_step: deployment.current_step.saturating_add(1).min(steps),
         total_steps: steps,
         waiting: apps.iter().any(waits) && !apps.iter().any(starts),
-        undoes: deployment.undoes.as_ref().map(|undo| RollbackView {
+        undoes: deployment.rollback_of.as_ref().map(|undo| RollbackView {
             deployment_id: undo.id.0.clone(),
             reason: undo.reason.to_string(),
         }),

@@ -19,7 +19,7 @@ pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
     let Forecast {
-        desired: desired,
+        desired,
         placements: landings,
         unplaced,
         blockers: in_the_way,

@@ -26,11 +26,11 @@ fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {
         (Some(before), Some(after)) => differences(before, after),
         _ => Vec::new(),
     };
-    let what = match &note.deed {
+    let what = match &note.entry {
         AuditEntry::Deployed if before.is_none() => "created".into(),
         AuditEntry::Deployed if differs.is_empty() => "restarted".into(),
         AuditEntry::Deployed => "changed".into(),
-        AuditEntry::TakenBack => "taken back".into(),
+        AuditEntry::RolledBack => "taken back".into(),
         AuditEntry::Promoted => "promoted".into(),
         AuditEntry::Stopped { tasks: 0 } => "stopped: no request starts it any more".into(),
         AuditEntry::Stopped { tasks } => format!("tasks stopped: {tasks}"),

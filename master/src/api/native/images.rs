@@ -150,10 +150,12 @@ pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiErr
     let agents = call.api().streams.connected();
     let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
-    let agent_images = join_all(agents.iter().map(agent_images)).await.into_iter().flatten().flatten();
+    let agent_images =
+        join_all(agents.iter().map(agent_images)).await.into_iter().flatten().flatten();
     let agent_images: BTreeSet<String> = agent_images.map(|image| image.reference).collect();
     let referenced = call.api().store.read(referenced_images);
-    let unused: Vec<String> = agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
+    let unused: Vec<String> =
+        agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
     let images = match unused.is_empty() {
         true => BTreeMap::new(),
         false => remove_all(call, unused).await?,
@@ -163,7 +165,7 @@ pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiErr
 
 /// Returns the fully qualified image names used by any job or by any version of an app or pod.
 fn referenced_images(state: &State) -> BTreeSet<String> {
-    let records = state.apps.values().chain(state.leaving.values());
+    let records = state.apps.values().chain(state.terminating.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
     versions.flat_map(|app| app.images()).chain(state.image_users().into_keys()).collect()
 }
@@ -461,7 +463,8 @@ mod tests {
         assert_eq!(two, LoadLine::Failed("agent b: truncated".into()));
         let lost = || Err((LoadLine::Lost as fn(String) -> LoadLine, "gone".to_string()));
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
-        let combined = combine_results(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), lost())]);
+        let combined =
+            combine_results(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), lost())]);
         assert!(matches!(combined, LoadLine::Done(images) if images[0].agents == ["a"]));
         assert_eq!(
             combine_results(vec![(a, lost()), (b, lost())]),

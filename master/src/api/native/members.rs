@@ -60,7 +60,8 @@ pub(in crate::api) async fn remove_node(
 fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
     let live = LiveAgents::of(call);
     let membership = call.api().roster.as_ref();
-    let masters = call.api().store.read(|state| membership.map(|membership| membership.views(state)));
+    let masters =
+        call.api().store.read(|state| membership.map(|membership| membership.views(state)));
     let responds = |id: &String| {
         masters.iter().flatten().filter(|master| master.id == *id).any(|master| {
             master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_SECONDS)

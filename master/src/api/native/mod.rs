@@ -85,7 +85,7 @@ fn unreachable_error(api: &Api, agent: AgentId) -> ApiError {
     let now = api.store.now();
     let found = api.store.read(|state| {
         let name = state.agents.get(&agent)?.name.clone();
-        Some((name, state.away.get(&agent).map(|since| now.since_ms(*since) / 1000)))
+        Some((name, state.unreachable_since.get(&agent).map(|since| now.since_ms(*since) / 1000)))
     });
     match found {
         Some((name, seconds)) => ApiError::AgentUnreachable { name, seconds: seconds.unwrap_or(0) },

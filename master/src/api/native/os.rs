@@ -68,7 +68,7 @@ pub(in crate::api) async fn try_spare(
 ) -> Result<Reply, ApiError> {
     let standalone = call.query.flag("alone", false);
     let drained = call.query.flag("drained", false);
-    send_os_request(call, name, OsRequest::Try { alone: standalone, drained }).await
+    send_os_request(call, name, OsRequest::Try { self_confirm: standalone, drained }).await
 }
 
 /// `POST agents/{agent}/os/confirm`.

@@ -61,7 +61,10 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
     {
         let infix = format!(".{container}.");
         let is_container = |found: &TaskMatch| found.task_id.as_str().contains(&infix);
-        return unique_match(name, of_app(state, record).into_iter().filter(is_container).collect());
+        return unique_match(
+            name,
+            of_app(state, record).into_iter().filter(is_container).collect(),
+        );
     }
     unique_match(name, all().filter(|found| found.task_id.as_str().starts_with(name)).collect())
 }
@@ -82,7 +85,7 @@ fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     if let Some(task) = best {
         return TaskMatch::all_of(task);
     }
-    let last = record.ends.last().map(|exit| (&exit.task_id, &exit.agent_id));
+    let last = record.exits.last().map(|exit| (&exit.task_id, &exit.agent_id));
     let failed = record.last_failure.as_ref().map(|failure| (&failure.task_id, &failure.agent_id));
     let Some((exited_id, agent_id)) = last.or(failed) else { return Vec::new() };
     let found = |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };

@@ -37,7 +37,8 @@ pub(in crate::api) async fn terminal(
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
     const WEBSOCKET: &str = "websocket";
-    let is_websocket = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(WEBSOCKET.as_bytes());
+    let is_websocket =
+        |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(WEBSOCKET.as_bytes());
     let upgrade = upgrade.filter(|_| call.headers.get(header::UPGRADE).is_some_and(is_websocket));
     let key = call.headers.get(header::SEC_WEBSOCKET_KEY);
     let (Some(upgrade), Some(key)) = (upgrade, key) else {

@@ -91,8 +91,9 @@ pub(in crate::api) async fn put_user(
 ) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let Change { password, current_password, create, rights: permissions, grant } = read(&bytes, USER_FORM)?;
-    let present = call.api().store.read(|state| Some(state.users.get(name)?.rights.clone()));
+    let Change { password, current_password, create, rights: permissions, grant } =
+        read(&bytes, USER_FORM)?;
+    let present = call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
     let exists = present.is_some();
     if exists && create {
         return Err(ApiError::Argument(format!("user '{name}' already exists")));
@@ -117,7 +118,7 @@ pub(in crate::api) async fn put_user(
     if !grant.is_empty() {
         permissions.get_or_insert(present.unwrap_or_default()).extend(groups(grant)?);
     }
-    commit(call, name, UserChange::Put { password, rights: permissions }).await?;
+    commit(call, name, UserChange::Put { password, permissions }).await?;
     enable_https(call).await;
     let status = if exists { StatusCode::OK } else { StatusCode::CREATED };
     user_response(call, name, status)
@@ -130,9 +131,10 @@ pub(in crate::api) async fn put_administrator(
     password: &str,
 ) -> Result<(), ApiError> {
     let name = checked(name.trim())?;
-    let (password, permissions) = (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
+    let (password, permissions) =
+        (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
     let permissions = Some([permissions].into());
-    commit(call, name, UserChange::Put { password: Some(password), rights: permissions }).await?;
+    commit(call, name, UserChange::Put { password: Some(password), permissions }).await?;
     enable_https(call).await;
     Ok(())
 }
@@ -211,7 +213,7 @@ pub(in crate::api) async fn put_own_password(
     let form = r#"{"password": "...", "currentPassword": "..."}"#;
     let OwnPassword { password, current_password } = read(&bytes, form)?;
     require_password(call, current_password).await?;
-    let change = UserChange::Put { password: Some(hashed(password).await?), rights: None };
+    let change = UserChange::Put { password: Some(hashed(password).await?), permissions: None };
     commit(call, current_user(call)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -271,7 +273,7 @@ async fn require_password(call: &RequestContext, password: Option<String>) -> Re
 /// Returns whether a change would leave no administrator who can log in.
 fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
     let is_admin = |user: &User| {
-        user.rights.get(&GroupId::root()) == Some(&Role::Admin)
+        user.permissions.get(&GroupId::root()) == Some(&Role::Admin)
             && (user.password.is_some()
                 || user.tokens.iter().any(|(name, t)| t.is_valid_at(now) && !is_login(name, t)))
     };
@@ -279,11 +281,11 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
         return false;
     };
     match change.clone() {
-        UserChange::Remove => user.rights.clear(),
+        UserChange::Remove => user.permissions.clear(),
         UserChange::RemoveToken { name } => _ = user.tokens.remove(&name),
         UserChange::PutToken { .. } => {}
-        UserChange::Put { password, rights: permissions } => {
-            user.rights = permissions.unwrap_or(user.rights);
+        UserChange::Put { password, permissions } => {
+            user.permissions = permissions.unwrap_or(user.permissions);
             user.password = password.or(user.password).filter(|password| !password.is_empty());
         }
     }
@@ -380,7 +382,7 @@ fn view((name, user): (&String, &User)) -> UserView {
     };
     UserView {
         name: name.clone(),
-        rights: user.rights.clone(),
+        rights: user.permissions.clone(),
         has_password: user.password.is_some(),
         tokens: user.tokens.iter().map(token).collect(),
         created_at: timestamp::format(user.created_at),

@@ -77,7 +77,7 @@ fn volumes_in_state(state: &State) -> BTreeMap<Key, VolumeView> {
             views.insert((reservation.agent_id.clone(), volume.id.clone()), view);
         }
     }
-    for data in state.kept.values() {
+    for data in state.retained_data.values() {
         let Reservation { agent_id, host, volumes } = &data.reservation;
         for volume in volumes {
             let view = VolumeView {
@@ -89,7 +89,7 @@ fn volumes_in_state(state: &State) -> BTreeMap<Key, VolumeView> {
             views.insert((agent_id.clone(), volume.id.clone()), view);
         }
     }
-    for (agent_id, volumes) in &state.given_up {
+    for (agent_id, volumes) in &state.released_volumes {
         let host = state.agents.get(agent_id).map(|agent| agent.name.clone()).unwrap_or_default();
         for (id, reserved_bytes) in volumes {
             let view = view(agent_id, host.clone(), id, VolumeState::GivenUp);
@@ -124,6 +124,6 @@ pub(in crate::api) async fn remove(call: &RequestContext, id: &str) -> Result<Re
         return Err(crate::propose::ProposeError::Rejected(in_use).into());
     }
     tracing::info!(volume_id = %id, %agent_id, "releasing volume");
-    change::commit(call, Command::GiveUpVolume { agent_id, id }).await?;
+    change::commit(call, Command::ReleaseVolume { agent_id, id }).await?;
     Ok(reply::json(StatusCode::OK, &volume))
 }

@@ -16,7 +16,7 @@ pub(in crate::api) async fn wake(call: &RequestContext, id: &AppId) -> Result<Re
     let found = call.api().store.read(|state| {
         let record = state.apps.get(id)?;
         let instances = policy(&record.app).0.map_or(1, |policy| policy.min.max(1));
-        Some((record.app.instances, record.sleeps, record.app.version, instances))
+        Some((record.app.instances, record.scaled_to_zero, record.app.version, instances))
     });
     let (now, sleeps, version, instances) =
         found.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;

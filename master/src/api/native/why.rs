@@ -44,7 +44,7 @@ pub(in crate::api) fn ended(call: &RequestContext) -> Reply {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
         let of = |record: &AppRecord| {
-            record.ends.iter().map(|exit| end_view(record, exit, store.now())).collect::<Vec<_>>()
+            record.exits.iter().map(|exit| end_view(record, exit, store.now())).collect::<Vec<_>>()
         };
         state.apps.values().flat_map(of).collect()
     });
@@ -62,10 +62,10 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         delay_seconds: record.delay.until.since_ms(now).div_ceil(SECOND_MS),
         deployments: state.deployments_touching(id).map(|d| d.id.0.clone()).collect(),
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),
-        ends: record.ends.iter().map(|exit| end_view(record, exit, now)).collect(),
+        ends: record.exits.iter().map(|exit| end_view(record, exit, now)).collect(),
         avoided: avoided(state, record, now),
         taken_back: record
-            .taken_back
+            .last_rollback
             .as_ref()
             .filter(|b| b.by == record.app.version)
             .map(rollback_view),
@@ -107,7 +107,9 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             .as_ref()
             .map(moving)
             .or_else(|| describe_resize(task, verdict))
-            .or_else(|| (!instance_app.is_ready(task)).then(|| describe_progress(instance_app, task)))
+            .or_else(|| {
+                (!instance_app.is_ready(task)).then(|| describe_progress(instance_app, task))
+            })
             .or_else(|| describe_restarts(task));
         if let Some(message) = message.filter(|_| why.progress.len() < PROGRESS_MAX) {
             why.progress.push((task.id.0.clone(), message));
@@ -118,7 +120,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
 
 fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
     let how = describe_autoscaling(record);
-    match (record.app.instances, record.sleeps, how) {
+    match (record.app.instances, record.scaled_to_zero, how) {
         (0, true, how) => {
             let how = how.map(|how| format!("{how}; ")).unwrap_or_default();
             Some(format!("{how}the next request starts it"))
@@ -132,7 +134,7 @@ fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
 }
 
 fn describe_autoscaling(record: &AppRecord) -> Option<String> {
-    let describe_note = |note: &AuditRecord| match &note.deed {
+    let describe_note = |note: &AuditRecord| match &note.entry {
         AuditEntry::Scaled { before, instances, reason } if note.at == record.app.version => {
             Some(format!("autoscaled from {before} to {instances}: {reason}"))
         }
@@ -148,8 +150,11 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
         tasks.filter_map(|task| state.agents.get_key_value(&task.agent_id)).collect();
     let mut found = Vec::new();
     for offer in offers {
-        let alerts =
-            offer.vitals.alerts.iter().filter(|host_alert| host_alert.kind == HostAlertKind::PeerUnreachable);
+        let alerts = offer
+            .vitals
+            .alerts
+            .iter()
+            .filter(|host_alert| host_alert.kind == HostAlertKind::PeerUnreachable);
         for ip in alerts.flat_map(|alert| alert.detail.split(' ')) {
             found.extend(hosts.values().filter(|host| host.reach.ip == ip).map(|host| {
                 format!(
@@ -170,7 +175,7 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictVi
             let occupied = offers.iter().filter(|offer| offer.occupied_ports.contains(&number));
             let found = PortConflictView {
                 port: number,
-                app: port.taken.get(&number).map(|app| app.0.clone()),
+                app: port.conflicts.get(&number).map(|app| app.0.clone()),
                 hosts: occupied.map(|offer| offer.hostname.clone()).collect(),
             };
             if found.app.is_some() || !found.hosts.is_empty() {
@@ -194,7 +199,7 @@ fn end_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitView {
         seconds_ago: now.since_ms(exit.at) / SECOND_MS,
         ran_seconds: exit.started_at.map(|started| exit.at.since_ms(started) / SECOND_MS),
         restarts: exit.restarts,
-        last_words: exit.last_words.clone(),
+        last_output: exit.last_output.clone(),
     }
 }
 
@@ -239,7 +244,9 @@ fn describe_unreachable(toleration: Toleration, now: Time) -> String {
         (Some(replaced), ..) => {
             format!("its agent is unreachable; will be replaced in {replaced} s")
         }
-        (None, Some(expunge_in), _) => format!("its agent is unreachable; will be expunged in {expunge_in} s"),
+        (None, Some(expunge_in), _) => {
+            format!("its agent is unreachable; will be expunged in {expunge_in} s")
+        }
         (None, None, Some(_)) => "its agent is unreachable; being expunged".into(),
         (None, None, None) => "its agent is unreachable; waiting for it to reconnect".into(),
     }

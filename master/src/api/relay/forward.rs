@@ -102,7 +102,8 @@ fn request(
     let mut request = Request::new(content.body());
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
-    *request.headers_mut() = head::request(&call.headers, (call.peer, user), forward_target, &local_address, upgrades);
+    *request.headers_mut() =
+        head::request(&call.headers, (call.peer, user), forward_target, &local_address, upgrades);
     request
 }
 
@@ -110,7 +111,8 @@ fn request(
 /// requests.
 async fn leader_lost(call: &RequestContext, node: &NodeId) {
     let masters = &call.api().masters;
-    let (mut route, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
+    let (mut route, sent, packets) =
+        (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
         if route.wait_for(|route| !route.routes_to(node)).await.is_err() {
             // This node is shutting down, which also closes the connection.

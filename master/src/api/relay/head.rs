@@ -45,7 +45,7 @@ pub(crate) struct Origin {
     /// The user, as reported by the forwarding node.
     pub(crate) user: Option<String>,
     /// The forwarding target, or `None` if the client contacted this node directly.
-    pub(crate) aim: Option<ForwardTarget>,
+    pub(crate) forward_target: Option<ForwardTarget>,
     /// Whether the client connected to this node over HTTPS.
     pub(crate) secure: bool,
 }
@@ -73,7 +73,7 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
         ("master", None) | (MASTER_FOR_USER, Some(_)) => ForwardTarget::Master,
         _ => return None,
     };
-    Some(Origin { peer, user, aim: Some(forward_target), secure: false })
+    Some(Origin { peer, user, forward_target: Some(forward_target), secure: false })
 }
 
 /// Builds the headers with which the node at `local_address` (`host:port`) forwards a request.
@@ -193,12 +193,17 @@ mod tests {
     #[test]
     fn internal_headers_round_trip() {
         let tcp = Peer::Tcp("[::1]:4000".parse().unwrap());
-        for (peer, forward_target) in [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)] {
+        for (peer, forward_target) in
+            [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)]
+        {
             let client = headers(&[("x-bramble-peer", "10.0.0.1:1"), ("x-bramble-aim", "leader")]);
             let mut sent = request(&client, (peer, Some("joe")), forward_target, "n1:8080", false);
             let user = Some("joe".to_string());
             let origin = origin(&mut sent).expect("an origin");
-            assert_eq!((origin.peer, origin.user, origin.aim), (peer, user, Some(forward_target)));
+            assert_eq!(
+                (origin.peer, origin.user, origin.forward_target),
+                (peer, user, Some(forward_target))
+            );
             assert_eq!(sent, headers(&[("host", "n1:8080"), ("x-marathon-via", "1.1 n1:8080")]));
         }
         for wrong in [

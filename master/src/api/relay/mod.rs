@@ -157,7 +157,9 @@ async fn attempt(
         _ if head::is_loop(&call.headers, &call.shared.address()) => {
             Attempt::Completed(Err(ApiError::ForwardingLoop))
         }
-        LeaderRoute::Remote(leader) => forward(call, replayable, &leader, ForwardTarget::Leader).await,
+        LeaderRoute::Remote(leader) => {
+            forward(call, replayable, &leader, ForwardTarget::Leader).await
+        }
         LeaderRoute::Masters(masters) => {
             for master in &masters {
                 match forward(call, replayable, master, ForwardTarget::Master).await {
@@ -242,16 +244,21 @@ async fn serve_without_leader(
         true => stale_state::merge_local_tasks(api.store.read(State::clone), local_state),
         false => local_state,
     };
-    let mut response =
-        match dispatch::serve_locally(target, &call.with_state(stale), replayable.content()).await {
-            // This node only knows its own tasks, so the app may still exist elsewhere.
-            Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
-                if !api.knows_cluster() =>
-            {
-                return Err(ApiError::NoMaster(api.no_leader_reason().await));
-            }
-            response => response?,
-        };
+    let mut response = match dispatch::serve_locally(
+        target,
+        &call.with_state(stale),
+        replayable.content(),
+    )
+    .await
+    {
+        // This node only knows its own tasks, so the app may still exist elsewhere.
+        Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
+            if !api.knows_cluster() =>
+        {
+            return Err(ApiError::NoMaster(api.no_leader_reason().await));
+        }
+        response => response?,
+    };
     let headers = response.headers_mut();
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
     let why = match (rejection, api.knows_cluster()) {

@@ -8,7 +8,9 @@ pub(super) fn merge_local_tasks(mut state: State, local: State) -> State {
     for (id, reported) in local.instances {
         let Some(reported) = reported.task else { continue };
         let replicated = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut());
-        let Some(replicated) = replicated.filter(|replicated| replicated.id == reported.id) else { continue };
+        let Some(replicated) = replicated.filter(|replicated| replicated.id == reported.id) else {
+            continue;
+        };
         (replicated.state, replicated.healthy, replicated.containers) =
             (reported.state, reported.healthy, reported.containers);
         // Only the replicated state records whether the task has started.

@@ -24,7 +24,7 @@ pub(crate) enum Upload {
 #[derive(Default)]
 pub(crate) struct Agents {
     link: Option<Link>,
-    _ends: Vec<Endpoint>,
+    _endpoints: Vec<Endpoint>,
     loads: Option<tokio::sync::Mutex<mpsc::UnboundedReceiver<Upload>>>,
     /// Requests that the agent has received.
     pub(crate) requests: Arc<Mutex<Vec<StreamRequest>>>,
@@ -43,7 +43,7 @@ impl Agents {
         let (loaded, loads) = mpsc::unbounded_channel();
         let agents = Agents {
             link,
-            _ends: vec![master, agent],
+            _endpoints: vec![master, agent],
             loads: Some(tokio::sync::Mutex::new(loads)),
             ..Agents::default()
         };

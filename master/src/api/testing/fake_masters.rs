@@ -17,7 +17,7 @@ const PIPE_BYTES: usize = 4096;
 
 /// A node's fake connections to the other masters.
 pub(crate) struct FakeMasters {
-    lead: watch::Sender<LeaderRoute>,
+    leader_route: watch::Sender<LeaderRoute>,
     nodes: Mutex<BTreeMap<NodeId, Sender<Relayed>>>,
     /// The error that the read gate returns, or `None` to allow reads.
     pub(crate) closed: Mutex<Option<ReadError>>,
@@ -28,7 +28,7 @@ pub(crate) struct FakeMasters {
 impl FakeMasters {
     pub(crate) fn new(route: LeaderRoute) -> FakeMasters {
         FakeMasters {
-            lead: watch::Sender::new(route),
+            leader_route: watch::Sender::new(route),
             nodes: Mutex::default(),
             closed: Mutex::default(),
             reads: AtomicUsize::new(0),
@@ -38,7 +38,7 @@ impl FakeMasters {
 
     /// Sets the leader as this node sees it.
     pub(crate) fn set(&self, route: LeaderRoute) {
-        self.lead.send_replace(route);
+        self.leader_route.send_replace(route);
     }
 
     /// Makes the node `name` reachable through the channel `sender`.
@@ -49,7 +49,7 @@ impl FakeMasters {
 
 impl Masters for FakeMasters {
     fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
-        self.lead.subscribe()
+        self.leader_route.subscribe()
     }
 
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {

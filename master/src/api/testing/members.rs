@@ -65,10 +65,10 @@ impl MembershipFixture {
             peers: Some(peers.clone()),
         });
         let administration = Arc::new(Administration {
-            own: local_id.clone(),
+            node_id: local_id.clone(),
             store: store.clone(),
             propose: memory,
-            authority,
+            ca: authority,
             membership: membership.clone(),
             peers: peers.clone(),
             leadership: leadership.clone(),
@@ -76,7 +76,13 @@ impl MembershipFixture {
         sender.send_modify(|status| {
             (status.leader, status.is_leader) = (is_leader.then(|| local_id.clone()), is_leader);
         });
-        let roster = Arc::new(Roster { own: local_id, membership, contacts: peers, directory, leadership });
+        let roster = Arc::new(Roster {
+            node_id: local_id,
+            membership,
+            contacts: peers,
+            directory,
+            leadership,
+        });
         MembershipFixture { administration, roster }
     }
 }

@@ -175,7 +175,7 @@ impl Node {
             socket: directory.path().join("bramble.sock"),
             open_api: false,
             open_to_external: false,
-            locals: super::LocalAccess { owner: None, tasks: "/none".into() },
+            local_access: super::LocalAccess { owner: None, tasks: "/none".into() },
             hostname: setup.name.unwrap_or("node1").into(),
             default_network_name: None,
             allow_origins: setup.allow_origins,

@@ -204,7 +204,10 @@ async fn lists_are_filtered_and_embed() {
     assert_eq!(full["readinessCheckResults"], json!([]));
     assert_eq!(full["taskStats"]["totalSummary"]["stats"]["counts"]["running"], 1);
     let single = node.get("/v2/apps/web").await.json()["app"].clone();
-    assert_eq!((single["tasks"].as_array().unwrap().len(), &single["tasksRunning"]), (1, &json!(1)));
+    assert_eq!(
+        (single["tasks"].as_array().unwrap().len(), &single["tasksRunning"]),
+        (1, &json!(1))
+    );
     assert_eq!(single["lastTaskFailure"]["state"], "TASK_FAILED");
 }
 

@@ -29,8 +29,8 @@ async fn node() -> Node {
         vitals: <_>::default(),
         own_ports: vec![],
         occupied_ports: vec![],
-        forbids: <_>::default(),
-        knows_jobs: true,
+        denied: <_>::default(),
+        supports_jobs: true,
     });
     node
 }
@@ -63,7 +63,10 @@ async fn a_dry_run_proposes_nothing() {
     let response = node.request("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
     assert_eq!(response.status, 200, "{}", response.text);
     let placed = json!([{ "agentId": AGENT, "host": "node1", "instances": 2 }]);
-    assert_eq!((&response.json()["placements"], &response.json()["unplaced"]), (&placed, &0.into()));
+    assert_eq!(
+        (&response.json()["placements"], &response.json()["unplaced"]),
+        (&placed, &0.into())
+    );
     let more = node.request("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
     assert_eq!((&more["wanted"], &more["unplaced"]), (&2.into(), &2.into()));
     assert_eq!(more["agents"][0]["reasons"], json!([reason()]));

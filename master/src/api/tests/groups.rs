@@ -177,7 +177,11 @@ async fn validation_errors_report_their_path() {
             cyclic,
         ),
         (json!({ "scaleBy": 2, "apps": [] }), "/scaleBy", exclusive_error),
-        (json!({ "version": "2016-01-02T03:04:05.678Z", "groups": [] }), "/version", exclusive_error),
+        (
+            json!({ "version": "2016-01-02T03:04:05.678Z", "groups": [] }),
+            "/version",
+            exclusive_error,
+        ),
         (json!({ "scaleBy": "x" }), "/scaleBy", "error.expected.jsnumber"),
         (json!({ "groups": [{ "id": "h", "scaleBy": 2 }] }), "/groups(0)/scaleBy", "can be scaled"),
     ];

@@ -40,7 +40,8 @@ async fn definitions_that_could_never_work_are_rejected() {
         app[field] = value;
         let response = node.request("POST", "/v2/apps", &app.to_string()).await;
         assert!(
-            response.status == 422 && expected.iter().all(|fragment| response.text.contains(fragment)),
+            response.status == 422
+                && expected.iter().all(|fragment| response.text.contains(fragment)),
             "{response:?}"
         );
     }

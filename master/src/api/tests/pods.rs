@@ -89,7 +89,7 @@ async fn report(node: &Node, id: &InstanceId, healthy: Option<bool>, states: [Ta
         probes: None,
         size: None,
         restarts: 0,
-        last_words: String::new(),
+        last_output: String::new(),
         reason: None,
         containers: [("web", states[0], healthy), ("side", states[1], None)].map(container).into(),
     };

@@ -45,7 +45,7 @@ fn goals(node: &Node) -> Vec<Goal> {
 }
 
 fn released_volume_count(node: &Node) -> usize {
-    node.store.read(|state| state.given_up.values().map(|volumes| volumes.len()).sum())
+    node.store.read(|state| state.released_volumes.values().map(|volumes| volumes.len()).sum())
 }
 
 #[tokio::test]
@@ -148,7 +148,8 @@ fn below(prefix: &str, path: &str) -> String {
 #[tokio::test]
 async fn rolling_back_to_a_version_without_the_volumes_is_rejected() {
     let node = Node::start().await;
-    let stateless = node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
+    let stateless =
+        node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
     let with =
         node.request("PUT", "/v2/apps/db?force=true", &DB.replace("\"cpus\":0.1,", "")).await;
     assert_eq!(with.status, 200, "{}", with.text);
@@ -193,7 +194,8 @@ async fn volumes_are_listed_and_released_by_id() {
         };
         list.as_array().unwrap().iter().map(row).collect()
     };
-    let (used, two) = ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
+    let (used, two) =
+        ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
     assert_eq!(rows(&node).await, [used, two, "old#data#9 - node1 leftOver 0 7"]);
     for (id, status) in [("db%23data%231", 409), ("db%23data%232", 200), ("old%23data%239", 200)] {
         let response = node.request("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;

@@ -145,7 +145,11 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
     let expires_at = &token_list["tokens"][0]["expiresAt"];
     assert!(expires_at.is_string(), "{token_list}");
     for (path, days) in [("whoami/tokens/x", json!(null)), ("users/joe/tokens/y", json!(30))] {
-        assert_eq!(put(path, json!({"days": days})).await.json()["expiresAt"], *expires_at, "{path}");
+        assert_eq!(
+            put(path, json!({"days": days})).await.json()["expiresAt"],
+            *expires_at,
+            "{path}"
+        );
     }
     for path in ["whoami", "users/joe"] {
         for current in [json!(null), json!("wrong-password"), json!(token)] {
@@ -157,7 +161,10 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
     assert_eq!(node.request("POST", "/ui/login", &form).await.status, 303);
     let all = with(&node, &bearer, "GET", "/v1/bramble/whoami/tokens", "").await.json();
     let tokens = all["tokens"].as_array().expect("a list");
-    assert!(tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *expires_at), "{all}");
+    assert!(
+        tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *expires_at),
+        "{all}"
+    );
     let permanent = put("whoami/tokens/z", json!({"currentPassword": "first-password"})).await;
     assert!(permanent.status == 201 && permanent.json()["expiresAt"].is_null(), "{permanent:?}");
     let change = json!({"password": "other-password", "currentPassword": "first-password"});
@@ -175,7 +182,10 @@ async fn the_oldest_login_makes_room_for_a_new_one() {
     }
     let tokens = with(&node, &joe, "GET", "/v1/bramble/whoami/tokens", "").await;
     assert_eq!(tokens.json()["tokens"].as_array().expect("a list").len(), 101);
-    assert!(tokens.text.contains("\"ci\"") && !tokens.text.contains("login-00000000"), "{tokens:?}");
+    assert!(
+        tokens.text.contains("\"ci\"") && !tokens.text.contains("login-00000000"),
+        "{tokens:?}"
+    );
 }
 
 #[tokio::test]
@@ -188,7 +198,10 @@ async fn the_last_administrator_and_the_ca_are_protected() {
         [("DELETE", ""), ("PUT", r#"{"grant":{"/":"view"}}"#), ("PUT", r#"{"password":""}"#)]
     {
         let response = with(&node, &admin, method, ann, body).await;
-        assert!(response.status == 403 && response.text.contains("last administrator"), "{response:?}");
+        assert!(
+            response.status == 403 && response.text.contains("last administrator"),
+            "{response:?}"
+        );
     }
     let again = r#"{"create":true,"password":"other-password","grant":{"/":"view"}}"#;
     let response = with(&node, &admin, "PUT", "/v1/bramble/users/joe", again).await;

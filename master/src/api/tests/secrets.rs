@@ -132,8 +132,8 @@ async fn why_and_the_queue_name_a_missing_secret() {
         vitals: <_>::default(),
         own_ports: vec![],
         occupied_ports: vec![],
-        forbids: <_>::default(),
-        knows_jobs: true,
+        denied: <_>::default(),
+        supports_jobs: true,
     };
     node.offers.open(&agent_id, 0);
     node.offers.put(offer.clone());

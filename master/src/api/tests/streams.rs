@@ -294,7 +294,8 @@ async fn os_images_are_listed_staged_and_tried() {
     assert_eq!(response.status, 200, "{}", response.text);
     let requests = node.agents.requests.lock().unwrap().clone();
     assert!(
-        requests.contains(&StreamRequest::Os(OsRequest::Try { alone: true, drained: false })),
+        requests
+            .contains(&StreamRequest::Os(OsRequest::Try { self_confirm: true, drained: false })),
         "{requests:?}"
     );
     assert_eq!(node.get("/v1/bramble/agents/nobody/os").await.status, 404);

@@ -161,8 +161,8 @@ fn offer() -> Offer {
         vitals: <_>::default(),
         own_ports: vec![],
         occupied_ports: vec![],
-        forbids: <_>::default(),
-        knows_jobs: true,
+        denied: <_>::default(),
+        supports_jobs: true,
     }
 }
 
@@ -175,7 +175,7 @@ async fn the_queue_reports_declined_offers_and_their_resources() {
         let instance_id = state::waiting(all, "/big", "1");
         state::waiting(all, "/big", "2");
         let unplaced = Unplaced {
-            instance_id: instance_id,
+            instance_id,
             app_id: AppId::new("/big"),
             per_agent: vec![(
                 AgentId::new(state::AGENT),

@@ -41,7 +41,8 @@ pub(super) async fn with(
 async fn node_with_users() -> Node {
     let node = Node::start().await;
     node.edit(|state| state.level = level::USERS);
-    for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))] {
+    for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))]
+    {
         let user = json!({"password": format!("{name}-password"), "rights": permissions});
         let response = root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &user).await;
         assert_eq!(response.status, 201, "{response:?}");
@@ -174,7 +175,9 @@ async fn tokens_and_passwords_authenticate_users() {
     }
     let password_change = json!({"password": "another-password"}).to_string();
     assert_eq!(
-        with(&node, &basic("joe", "joe-password"), "PUT", "/v1/bramble/whoami", &password_change).await.status,
+        with(&node, &basic("joe", "joe-password"), "PUT", "/v1/bramble/whoami", &password_change)
+            .await
+            .status,
         204
     );
     assert_eq!(who(&basic("joe", "another-password")).await, "joe");
@@ -275,7 +278,10 @@ async fn invalid_users_are_rejected_with_the_reason() {
     ] {
         let response = put(name, body).await;
         assert_eq!(response.status, 422, "{response:?}");
-        assert!(response.text.contains(expected) && !response.text.contains("hidden-word"), "{response:?}");
+        assert!(
+            response.text.contains(expected) && !response.text.contains("hidden-word"),
+            "{response:?}"
+        );
     }
     assert_eq!(put("joe", good).await.status, 201);
 }

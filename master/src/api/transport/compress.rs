@@ -38,7 +38,9 @@ pub(crate) async fn gzip(request: &HeaderMap, response: Reply) -> Reply {
     };
     let compressing = uncompressed.clone();
     let compressed = tokio::task::spawn_blocking(move || encode(&compressing)).await;
-    let Ok(Ok(compressed)) = compressed else { return Reply::from_parts(parts, Body::from(uncompressed)) };
+    let Ok(Ok(compressed)) = compressed else {
+        return Reply::from_parts(parts, Body::from(uncompressed));
+    };
     parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     parts.headers.remove(CONTENT_LENGTH);
     Reply::from_parts(parts, Body::from(compressed))

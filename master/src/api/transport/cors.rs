@@ -56,7 +56,8 @@ mod tests {
                 request.insert(ORIGIN, HeaderValue::from_str(origin).unwrap());
             }
             allow(&allowed, &request, &mut response);
-            let allow_origin = response.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|v| v.to_str().unwrap());
+            let allow_origin =
+                response.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|v| v.to_str().unwrap());
             assert_eq!(allow_origin, want, "{allowed:?} {origin}");
             assert_eq!(response.contains_key(VARY), allowed.len() > 1);
         }

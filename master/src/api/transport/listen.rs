@@ -77,7 +77,7 @@ pub struct Listeners {
     socket: PathBuf,
     http: SocketAddr,
     open_to_external: bool,
-    locals: LocalAccess,
+    local_access: LocalAccess,
 }
 
 impl Listeners {
@@ -109,7 +109,7 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     }
     let unix = bind_private(path)
         .map_err(|source| BindError::Socket { path: path.to_path_buf(), source })?;
-    let (open_to_far, locals) = (config.open_to_external, config.locals.clone());
+    let (open_to_far, locals) = (config.open_to_external, config.local_access.clone());
     Ok(Listeners {
         tcp,
         second,
@@ -117,7 +117,7 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
         socket: path.to_path_buf(),
         http,
         open_to_external: open_to_far,
-        locals,
+        local_access: locals,
     })
 }
 
@@ -175,14 +175,21 @@ pub(crate) async fn run(
     (router, tls): (Router, TlsSource),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let Listeners { tcp, second, unix, socket, http, open_to_external: open_to_far, locals } =
-        listeners;
+    let Listeners {
+        tcp,
+        second,
+        unix,
+        socket,
+        http,
+        open_to_external: open_to_far,
+        local_access: locals,
+    } = listeners;
     let tracker = TaskTracker::new();
     let server = Server {
         router,
         tls,
         open_to_external: open_to_far,
-        locals,
+        local_access: locals,
         shutdown: shutdown.clone(),
         tracker: tracker.clone(),
     };
@@ -221,7 +228,7 @@ impl Source {
             Source::Client(peer) | Source::Secure(peer) => {
                 relay::strip_internal_headers(headers);
                 let secure = matches!(self, Source::Secure(_));
-                Some(Origin { peer, user: None, aim: None, secure })
+                Some(Origin { peer, user: None, forward_target: None, secure })
             }
             Source::Node => relay::origin(headers),
         }
@@ -232,7 +239,7 @@ struct Server {
     router: Router,
     tls: TlsSource,
     open_to_external: bool,
-    locals: LocalAccess,
+    local_access: LocalAccess,
     shutdown: CancellationToken,
     tracker: TaskTracker,
 }
@@ -253,7 +260,7 @@ impl Server {
                     set_socket_options(&stream);
                     let external = !self.open_to_external
                         && access::is_external(from.ip(), access::own_addresses);
-                    let locals = self.locals.clone();
+                    let locals = self.local_access.clone();
                     let source = async move {
                         match (external, from.ip().is_loopback()) {
                             (true, _) => Peer::External(from),
@@ -416,7 +423,7 @@ mod tests {
             socket: directory.join("bramble.sock"),
             open_api: false,
             open_to_external: false,
-            locals: LocalAccess { owner: None, tasks: "/none".into() },
+            local_access: LocalAccess { owner: None, tasks: "/none".into() },
             hostname: "node".into(),
             default_network_name: None,
             allow_origins: Vec::new(),

@@ -50,7 +50,7 @@ pub(crate) fn redirect_to_https(
     origin: &Origin,
     request: &Request<Body>,
 ) -> Option<Reply> {
-    let reads_openly = !origin.secure && origin.aim.is_none() && !origin.peer.is_local();
+    let reads_openly = !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
     if !reads_openly || shared.open_api || !is_page_request(request) {
         return None;
     }

@@ -42,7 +42,7 @@ pub fn put(name: &str, bytes: usize) -> Command {
 /// A minimal state machine that stores, rejects and returns events.
 pub const APPLY: Apply = |state, entry: &command::Entry| {
     let Command::AdmitNode { node } = &*entry.command else {
-        return Err(Rejection::AlreadyFounded);
+        return Err(Rejection::AlreadyBootstrapped);
     };
     let node = Node { admitted_at: entry.now, ..node.clone() };
     state.now = entry.now;

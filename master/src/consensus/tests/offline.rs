@@ -18,13 +18,13 @@ fn bootstrap_command() -> Command {
         id: "c1".into(),
         ca_certificate: vec![1],
         join_secret_sha256: "x".into(),
-        founded_at: Time(0),
-        authority: None,
+        created_at: Time(0),
+        ca_key: None,
         join_token: None,
         previous: Vec::new(),
         rotation_due: false,
     };
-    Command::Found { cluster, founder: master(1) }
+    Command::Bootstrap { cluster, bootstrap_node: master(1) }
 }
 
 fn registered(n: u64) -> Command {
@@ -104,7 +104,8 @@ async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
     assert_eq!(nodes, [node_id(2), NodeId::new("an agent")]);
-    let unreachable: Vec<AgentId> = store.read(|state| state.away.keys().cloned().collect());
+    let unreachable: Vec<AgentId> =
+        store.read(|state| state.unreachable_since.keys().cloned().collect());
     assert_eq!(unreachable, [node_id(1).agent(), node_id(3).agent()]);
     let after = propose(&voter, put("later", 1)).await.expect("commits");
     assert!(after.index > last + 1_000_000, "agents would refuse {}", after.index);
@@ -214,7 +215,7 @@ async fn an_image_is_restored_as_another_voter() {
         voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
         let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
         assert_eq!(nodes, [node_id(7), NodeId::new("kept")]);
-        assert!(store.read(|state| state.away.contains_key(&node_id(1).agent())));
+        assert!(store.read(|state| state.unreachable_since.contains_key(&node_id(1).agent())));
         for n in 0..20 {
             let index = propose(&voter, put(&format!("{n}"), 1)).await.expect("commits").index;
             assert!(index > last_index, "{index} is not after {last_index}");

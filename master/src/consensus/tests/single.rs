@@ -20,7 +20,7 @@ async fn a_bootstrapped_voter_leads_and_commits() {
 
     let invalid = Command::RotateToken { join_secret_sha256: String::new(), sealed: None };
     let error = propose(&voter, invalid).await.expect_err("refused");
-    assert!(matches!(error, ProposeError::Rejected(Rejection::AlreadyFounded)), "{error}");
+    assert!(matches!(error, ProposeError::Rejected(Rejection::AlreadyBootstrapped)), "{error}");
     assert_eq!(store.read(|state| state.applied_index), first.index + 1);
     assert_eq!(names(&store), ["a"]);
     voter.shutdown().await;

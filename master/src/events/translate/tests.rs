@@ -23,7 +23,7 @@ fn deployment(apps: &[&str], steps: usize, at: u32) -> Arc<Deployment> {
         original: Group::default(),
         target,
         rollouts: <_>::default(),
-        undoes: None,
+        rollback_of: None,
     })
 }
 
@@ -205,7 +205,7 @@ fn state_changes_translate_to_marathon_events() {
         ),
         (
             "a deployment taken back",
-            vec![Event::DeploymentUndone {
+            vec![Event::DeploymentRolledBack {
                 id: id(),
                 deployment: deployment(&["/a"], 2, 1),
                 reason: RollbackReason::Overdue { app_id: app_id(), after_ms: 5000 },

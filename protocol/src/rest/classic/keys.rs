@@ -97,9 +97,9 @@ fn fits(value: &Value, shape: &Shape) -> bool {
         (_, Value::Null) => false,
         (Plain, value) => !value.is_object() && !value.is_array(),
         (Names, Value::Object(map)) => map.values().all(|v| fits(v, &Plain)),
-        (Object(keys), Value::Object(map)) => map.iter().all(|(key, value)| {
-            keys.iter().any(|(name, shape)| name == key && fits(value, shape))
-        }),
+        (Object(keys), Value::Object(map)) => map
+            .iter()
+            .all(|(key, value)| keys.iter().any(|(name, shape)| name == key && fits(value, shape))),
         (List(item), Value::Array(items)) => items.iter().all(|v| fits(v, item)),
         (Either(first, other), value) => fits(value, first) || fits(value, other),
         _ => false,

@@ -30,7 +30,7 @@ fn deployment() -> Deployment {
         original: Group::default(),
         target,
         rollouts: <_>::default(),
-        undoes: None,
+        rollback_of: None,
     }
 }
 

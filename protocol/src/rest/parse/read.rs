@@ -142,7 +142,9 @@ pub(super) fn one_of<T: Copy>(
     choices: &[(&str, T)],
 ) -> Option<T> {
     let text = text(errors, path, value)?;
-    if let Some((_, meaning)) = choices.iter().find(|(keyword, _)| keyword.eq_ignore_ascii_case(&text)) {
+    if let Some((_, meaning)) =
+        choices.iter().find(|(keyword, _)| keyword.eq_ignore_ascii_case(&text))
+    {
         return Some(*meaning);
     }
     let all: Vec<&str> = choices.iter().map(|(keyword, _)| *keyword).collect();

@@ -28,7 +28,10 @@ impl Invariant for Acknowledged {
                 lost.next().cloned()
             });
             if let Some(write) = lost {
-                return Err(format!("master {node_index} leads term {} without {write:?}", leadership.term));
+                return Err(format!(
+                    "master {node_index} leads term {} without {write:?}",
+                    leadership.term
+                ));
             }
             self.0.insert(node_index, now);
         }
@@ -38,7 +41,9 @@ impl Invariant for Acknowledged {
     fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
         let client = &view.world.client;
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { return Err(format!("{node_index} is down")) };
+            let Some(inside) = master.running() else {
+                return Err(format!("{node_index} is down"));
+            };
             let is_leader = inside.consensus.is_leader();
             inside.store.read(|state| {
                 // A follower may not have received the last entries yet.
@@ -55,7 +60,9 @@ impl Invariant for Acknowledged {
                     let app = state.apps.get(id).map(|record| &record.app);
                     let found = app.map(|app| (app.instances, app.cmd.clone()));
                     if found != *desired {
-                        return Err(format!("{id} is {found:?} on master {node_index}, not {desired:?}"));
+                        return Err(format!(
+                            "{id} is {found:?} on master {node_index}, not {desired:?}"
+                        ));
                     }
                 }
                 Ok(())

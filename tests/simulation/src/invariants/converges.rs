@@ -39,10 +39,10 @@ fn apps(state: &State) -> Option<String> {
     if let Some(id) = state.deployments.keys().next() {
         return Some(format!("deployment {id} is not done"));
     }
-    if let Some(id) = state.leaving.keys().next() {
+    if let Some(id) = state.terminating.keys().next() {
         return Some(format!("{id} has not left"));
     }
-    if let Some(id) = state.away.keys().next() {
+    if let Some(id) = state.unreachable_since.keys().next() {
         return Some(format!("agent {id} is unreachable"));
     }
     for (id, record) in &state.apps {
@@ -66,7 +66,7 @@ fn agents(view: &WorldView, state: &State) -> Option<String> {
     for node in &view.world.agents {
         let name = &node.record.name;
         let Some(reconciling) = node.reconciling() else { return Some(format!("{name} is down")) };
-        let running = node.machine.running_containers();
+        let running = node.host.running_containers();
         let failing = |app: &str| Kind::of(app) == Some(Kind::Failing);
         for (id, process) in &running {
             let is_tracked = state.tasks_on(&node.record.id).any(|(_, task)| task.id == *id);

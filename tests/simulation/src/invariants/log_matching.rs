@@ -89,11 +89,7 @@ impl Invariant for LogMatching {
     fn check(&mut self, view: &WorldView) -> Result<(), String> {
         self.committed(view)?;
         self.check_count += 1;
-        if self.check_count.is_multiple_of(FULL_CHECK_EVERY) {
-            self.matching(view)
-        } else {
-            Ok(())
-        }
+        if self.check_count.is_multiple_of(FULL_CHECK_EVERY) { self.matching(view) } else { Ok(()) }
     }
 
     fn check_final(&mut self, view: &WorldView) -> Result<(), String> {

@@ -35,7 +35,8 @@ impl CheckedIndexes {
     ) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(inside) = master.running() else { continue };
-            let looked = self.0.entry((node_index, view.world.nodes[node_index].incarnation)).or_default();
+            let looked =
+                self.0.entry((node_index, view.world.nodes[node_index].incarnation)).or_default();
             inside.store.read(|state| {
                 if state.applied_index == *looked {
                     return Ok(());

@@ -23,9 +23,9 @@ impl Invariant for NoOvercommit {
         })?;
         for node in &view.world.agents {
             let Some(reconciling) = node.reconciling() else { continue };
-            let allocated = reconciling.held.borrow();
-            if !node.record.total.holds(&allocated.taken) {
-                return Err(format!("{} holds {:?}", node.record.name, allocated.taken));
+            let allocated = reconciling.allocated.borrow();
+            if !node.record.total.holds(&allocated.used) {
+                return Err(format!("{} holds {:?}", node.record.name, allocated.used));
             }
         }
         Ok(())

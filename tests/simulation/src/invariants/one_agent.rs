@@ -16,7 +16,7 @@ impl Invariant for OneAgent {
         let mut locations: BTreeMap<TaskId, usize> = BTreeMap::new();
         let mut once: BTreeMap<String, TaskId> = BTreeMap::new();
         for (agent, node) in view.world.agents.iter().enumerate() {
-            for (id, process) in node.machine.running_containers() {
+            for (id, process) in node.host.running_containers() {
                 if let Some(other) = locations.insert(id.clone(), agent) {
                     return Err(format!("task {id} runs on agents {other} and {agent}"));
                 }

@@ -33,7 +33,9 @@ impl Invariant for OneLeader {
                 && let Some(other) = largest.filter(|largest| *largest > node_index)
             {
                 let term = leadership.term;
-                return Err(format!("master {node_index} leads term {term}, which {other} has led"));
+                return Err(format!(
+                    "master {node_index} leads term {term}, which {other} has led"
+                ));
             }
         }
         Ok(())

@@ -60,7 +60,7 @@ async fn a_task_that_exits_while_disconnected_restarts_under_its_id() {
     agent.handle.set_connected(true).await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.settle().await;
-    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Running));
+    assert_eq!(agent.handle.task_states.state_of(&TaskId::new("a")), Some(ObservedState::Running));
     assert_eq!(count(&host, "create a"), 3);
     agent.leave().await;
 }
@@ -188,7 +188,7 @@ async fn an_app_can_be_stopped_on_disconnect() {
     let host: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = assignment("a", true);
-    task.spec.alone.stop_after_ms = Some(1);
+    task.spec.disconnect.stop_after_ms = Some(1);
     agent.assign(vec![task.clone(), assignment("b", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.until_state("b", TaskState::Running).await;
@@ -212,10 +212,10 @@ async fn a_leased_task_runs_only_with_a_valid_lease() {
     let host: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
     let mut task = assignment("a", true);
-    task.spec.alone.leased = true;
-    assert!(!agent.handle.held.borrow().leased);
+    task.spec.disconnect.leased = true;
+    assert!(!agent.handle.allocated.borrow().leased);
     agent.assign(vec![task.clone(), assignment("b", true)]).await;
-    assert!(agent.handle.held.borrow().leased);
+    assert!(agent.handle.allocated.borrow().leased);
     agent.until_state("b", TaskState::Running).await;
     // A lease that is about to expire does not count.
     agent.handle.renew(uptime_ms() + 1).await;
@@ -264,7 +264,7 @@ fn stateful(id: &str) -> Assignment {
     let volume =
         bramble_core::model::LocalVolume { id, container_path: "data".into(), size_bytes: 1 };
     task.spec.local_volumes = vec![volume];
-    (task.spec.alone.leased, task.spec.alone.irreplaceable) = (true, true);
+    (task.spec.disconnect.leased, task.spec.disconnect.irreplaceable) = (true, true);
     task
 }
 
@@ -275,7 +275,7 @@ async fn a_successor_starts_only_after_the_task_on_its_volume_has_exited() {
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![stateful("db.1")]).await;
     agent.until_state("db.1", TaskState::Running).await;
-    assert!(!agent.handle.held.borrow().leased);
+    assert!(!agent.handle.allocated.borrow().leased);
     agent.assign(vec![stateful("db.2")]).await;
     agent.until_state("db.2", TaskState::Running).await;
     let at = |line: &str| host.log().iter().position(|logged| logged == line).unwrap();
@@ -287,10 +287,10 @@ async fn a_task_that_was_started_under_a_lease_keeps_it() {
     let directory = tempfile::tempdir().unwrap();
     let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
     let mut of_older_master = stateful("db.1");
-    of_older_master.spec.alone.irreplaceable = false;
+    of_older_master.spec.disconnect.irreplaceable = false;
     agent.assign(vec![of_older_master]).await;
     agent.assign(vec![stateful("db.1")]).await;
-    assert!(agent.handle.held.borrow().leased);
+    assert!(agent.handle.allocated.borrow().leased);
 }
 
 #[tokio::test]
@@ -298,8 +298,8 @@ async fn a_fenced_run_keeps_its_lease_under_an_older_leader() {
     let directory = tempfile::tempdir().unwrap();
     let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
     let mut run = assignment("run", true);
-    run.spec.alone.fenced = true;
+    run.spec.disconnect.fenced = true;
     agent.assign(vec![run]).await;
     agent.assign(vec![assignment("run", true)]).await;
-    assert!(agent.handle.held.borrow().leased);
+    assert!(agent.handle.allocated.borrow().leased);
 }

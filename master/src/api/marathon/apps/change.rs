@@ -52,7 +52,11 @@ impl<'a> Request<'a> {
     }
 
     /// Commits a change to one app and responds with its deployment.
-    async fn finish_one(&self, status: StatusCode, app_change: AppChange) -> Result<Reply, ApiError> {
+    async fn finish_one(
+        &self,
+        status: StatusCode,
+        app_change: AppChange,
+    ) -> Result<Reply, ApiError> {
         let started = change::change_app(self.call, app_change, self.force).await?;
         Ok(change::result(status, &started))
     }

@@ -29,7 +29,7 @@ pub(crate) fn get(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> 
 /// `GET /v2/pods/::status`: includes removed pods whose last instances are still stopping.
 pub(crate) fn statuses(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
-        let leaving = state.leaving.values().filter(|record| record.app.is_pod());
+        let leaving = state.terminating.values().filter(|record| record.app.is_pod());
         let all = state.pods().chain(leaving);
         all.filter_map(|record| current_status(state, record)).collect()
     });
@@ -55,7 +55,7 @@ pub(crate) fn current_status(state: &State, record: &AppRecord) -> Option<PodSta
         &record.app,
         removed,
         failure.map(|failure| failure.message.as_str()),
-        &record.ends,
+        &record.exits,
     )
 }
 

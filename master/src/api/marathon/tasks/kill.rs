@@ -54,7 +54,8 @@ pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Rep
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
             let reserved = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
             let reached = |id| state.agents.get(id).is_some_and(|agent| is_it(&agent.reach.host));
-            let reserved = reserved.filter(|(_, reserved)| is_it(&reserved.host) || reached(&reserved.agent_id));
+            let reserved = reserved
+                .filter(|(_, reserved)| is_it(&reserved.host) || reached(&reserved.agent_id));
             victims.ids.extend(reserved.map(|(i, _)| i.id.clone()));
         }
         Ok(victims)

@@ -49,7 +49,9 @@ fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
             let of_app = task.containers.is_empty();
             of_app
                 && scope.contains(&instance.app_id)
-                && state_filter.as_ref().is_none_or(|w| !state.is_unreachable(task) && w(task.state))
+                && state_filter
+                    .as_ref()
+                    .is_none_or(|w| !state.is_unreachable(task) && w(task.state))
         });
         let ports = matches!(scope, Scope::All);
         Ok::<_, ApiError>(matching.map(|(i, task)| json(state, i, task, ports)).collect())

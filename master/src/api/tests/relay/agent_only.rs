@@ -92,7 +92,11 @@ async fn a_disconnected_node_lists_only_its_own_tasks() {
     let rows = [("GET", "/v2/apps"), ("POST", "/v2/apps"), ("GET", "/v2/apps/other/tasks")];
     for (method, path) in rows {
         let rejected = node.request(method, path, if method == "POST" { APP } else { "" }).await;
-        assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"), "{method} {path}");
+        assert_eq!(
+            (rejected.status, rejected.header("retry-after")),
+            (503, "1"),
+            "{method} {path}"
+        );
         assert!(rejected.text.contains("masters"), "{}", rejected.text);
     }
     let text = [("Accept", "text/plain")];

@@ -102,7 +102,8 @@ async fn responses_are_compressed_once() {
     assert_eq!(uncompressed.headers.get_all("vary").iter().count(), 1);
     let response = client.open("GET", "/v2/apps", &[("Accept-Encoding", "gzip")], "").await;
     assert_eq!(response.headers()["content-encoding"], "gzip");
-    let compressed = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
+    let compressed =
+        http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
     let mut text = String::new();
     std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut text)
         .unwrap();
@@ -121,7 +122,8 @@ async fn peer_headers_are_only_trusted_from_nodes() {
     let Pair { leader, follower } = Pair::start().await;
     let remote_headers = [("X-Bramble-Peer", "10.0.0.9:4000"), ("X-Bramble-Aim", "leader")];
     // A request over the local socket counts as local, whatever its headers say.
-    let token = follower.unix().await.request("GET", "/v1/bramble/token", &remote_headers, "").await;
+    let token =
+        follower.unix().await.request("GET", "/v1/bramble/token", &remote_headers, "").await;
     assert_eq!((token.status, &token.json()["token"]), (200, &"BRAMBLE-1-aa-bb".into()));
     // A client's headers cannot prevent a master from forwarding the request.
     let list = follower.tcp().await.request("GET", "/v2/apps", &remote_headers, "").await;
@@ -165,7 +167,8 @@ async fn forwarding_loops_are_prevented() {
     assert!(other.memory.commands.lock().unwrap().is_empty());
     // Through a proxy outside the cluster that sends the request back.
     let via = format!("1.1 one:{}", first.http.port());
-    let response = first.tcp().await.request("GET", "/v2/apps", &[("X-Marathon-Via", &via)], "").await;
+    let response =
+        first.tcp().await.request("GET", "/v2/apps", &[("X-Marathon-Via", &via)], "").await;
     assert_eq!(
         (response.status, response.text.as_str()),
         (502, r#"{"message":"Detected forwarding loop."}"#)

@@ -10,7 +10,11 @@ use tokio::sync::mpsc;
 
 /// Starts a fake leader that reads each request head and responds with `response`. It keeps the
 /// connection open if `keep_open` is set, and closes it otherwise.
-async fn fake_leader(node: &Node, response: &'static str, keep_open: bool) -> mpsc::Receiver<String> {
+async fn fake_leader(
+    node: &Node,
+    response: &'static str,
+    keep_open: bool,
+) -> mpsc::Receiver<String> {
     let (sender, mut relayed) = mpsc::channel::<Relayed>(8);
     let (requests_tx, hears) = mpsc::channel(8);
     node.masters.join("doomed", &sender);
@@ -78,7 +82,8 @@ async fn a_silent_connection_is_abandoned_when_the_leader_changes() {
 #[tokio::test]
 async fn a_truncated_response_is_an_error_for_the_client() {
     let node = follower("node").await;
-    let truncated = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 100\r\n\r\nhalf";
+    let truncated =
+        "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 100\r\n\r\nhalf";
     let _heard = fake_leader(&node, truncated, false).await;
     let mut client = node.tcp().await;
     let response = client.open("GET", "/v2/apps", &[], "").await;

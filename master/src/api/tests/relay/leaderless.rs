@@ -40,7 +40,8 @@ async fn a_removed_node_does_not_forward_and_reports_no_changes() {
     follower.verdict.send_replace(Some(Dismissal::Removed));
     let rejected = follower.request("POST", "/v2/apps", APP).await;
     assert_eq!(rejected.status, 503, "{}", rejected.text);
-    for fragment in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"] {
+    for fragment in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"]
+    {
         assert!(rejected.text.contains(fragment), "{fragment:?}: {}", rejected.text);
     }
     assert!(leader.memory.commands.lock().unwrap().is_empty());

@@ -45,7 +45,9 @@ async fn delete_v2_deployments_id() {
     table([
         line("rolls back by a new one", delete_held(""), 200).deploys(),
         line("force=False is no force", delete_held("?force=False"), 200).deploys(),
-        line("stops", delete_held("?force=true"), 202).text("").header("marathon-deployment-id", ""),
+        line("stops", delete_held("?force=true"), 202)
+            .text("")
+            .header("marathon-deployment-id", ""),
         line("stops in any case", delete_held("?force=True"), 202).text(""),
         line("gone", "GET /v2/deployments", 200).after(&delete_held("?force=true"), "").text("[]"),
         line("unknown", "DELETE /v2/deployments/nope", 404)

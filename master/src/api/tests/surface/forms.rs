@@ -164,11 +164,19 @@ async fn large_responses_are_compressed_on_request() {
     node.edit(seed);
     let gzip = ("Accept-Encoding", "deflate, gzip");
     let uncompressed = node.get("/v2/apps").await;
-    assert_eq!((uncompressed.header("content-encoding"), uncompressed.header("vary")), ("", "Accept-Encoding"));
+    assert_eq!(
+        (uncompressed.header("content-encoding"), uncompressed.header("vary")),
+        ("", "Accept-Encoding")
+    );
     let (headers, bytes) = get_raw(&node, "/v2/apps", &[gzip]).await;
     assert_eq!(headers["content-encoding"], "gzip");
     assert_eq!(headers["content-length"].to_str().unwrap(), bytes.len().to_string());
-    assert!(bytes.len() * 2 < uncompressed.text.len(), "{} of {}", bytes.len(), uncompressed.text.len());
+    assert!(
+        bytes.len() * 2 < uncompressed.text.len(),
+        "{} of {}",
+        bytes.len(),
+        uncompressed.text.len()
+    );
     let mut unpacked = String::new();
     GzDecoder::new(bytes.as_ref()).read_to_string(&mut unpacked).unwrap();
     assert_eq!(unpacked, uncompressed.text);

@@ -24,11 +24,11 @@ use serde_json::Value;
 struct Line {
     name: &'static str,
     before: Vec<(String, String)>,
-    ask: String,
+    request: String,
     headers: Vec<(&'static str, &'static str)>,
     body: String,
     status: u16,
-    wants: Vec<Expectation>,
+    expectations: Vec<Expectation>,
 }
 
 enum Expectation {
@@ -48,11 +48,11 @@ fn line(name: &'static str, request: impl Into<String>, status: u16) -> Line {
     Line {
         name,
         before: Vec::new(),
-        ask: request.into(),
+        request: request.into(),
         headers: Vec::new(),
         body: String::new(),
         status,
-        wants: Vec::new(),
+        expectations: Vec::new(),
     }
 }
 
@@ -112,7 +112,7 @@ impl Line {
     }
 
     fn want(mut self, want: Expectation) -> Self {
-        self.wants.push(want);
+        self.expectations.push(want);
         self
     }
 }
@@ -134,15 +134,15 @@ async fn table_on(setup: impl Fn() -> Setup, lines: impl IntoIterator<Item = Lin
             let response = send(&node, request, &[], body).await;
             assert!(response.status < 300, "{}: {request}: {}", line.name, response.text);
         }
-        let response = send(&node, &line.ask, &line.headers, &line.body).await;
+        let response = send(&node, &line.request, &line.headers, &line.body).await;
         let mut report = |what: String| {
-            wrong.push(format!("{} ({}): {what}\n    {}", line.name, line.ask, response.text));
+            wrong.push(format!("{} ({}): {what}\n    {}", line.name, line.request, response.text));
         };
         if response.status != line.status {
             report(format!("status {} instead of {}", response.status, line.status));
             continue;
         }
-        line.wants.iter().filter_map(|want| want.mismatch(&response)).for_each(&mut report);
+        line.expectations.iter().filter_map(|want| want.mismatch(&response)).for_each(&mut report);
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
@@ -247,7 +247,7 @@ fn seed(all: &mut State) {
         plan: Plan { steps: vec![Step { actions: vec![action] }] },
         current_step: 0,
         rollouts: Default::default(),
-        undoes: None,
+        rollback_of: None,
     };
     all.deployments.insert(deployment.id.clone(), deployment.into());
 }
