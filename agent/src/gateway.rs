@@ -103,22 +103,22 @@ struct DnsListeners {
 impl Gateway {
     /// Creates the node's gateway state. `data` is the agent's directory.
     pub fn open(config: &AgentConfig, data: &Path, node: &NodeKey) -> Gateway {
-        let rules = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
-        let (names, services) = (config.dns_access, config.service_ports);
-        Self::new(config.run_dir.clone(), (names, services), rules, GatewayCache::new(data, node))
+        let nft_table = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
+        let (dns_access, services) = (config.dns_access, config.service_ports);
+        Self::new(config.run_dir.clone(), (dns_access, services), nft_table, GatewayCache::new(data, node))
     }
 
     fn new(
         run_dir: PathBuf,
-        (names, services): (DnsAccess, PortExposure),
-        rules: String,
+        (dns_access, services): (DnsAccess, PortExposure),
+        nft_table: String,
         cache: GatewayCache,
     ) -> Gateway {
         Gateway {
             run_dir,
-            dns_access: names,
+            dns_access,
             services,
-            nft_table: rules,
+            nft_table,
             table: watch::Sender::new(NumberedTable { table: cache.table(), number: 0 }),
             certificates: watch::Sender::new(cache.certificates()),
             cache: Arc::new(cache),
@@ -135,12 +135,12 @@ impl Gateway {
 
     /// Applies a service table update from the leader.
     pub fn update_services(&self, update: ServiceUpdate) {
-        let mut followed = self.assembler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut assembler = self.assembler.lock().unwrap_or_else(PoisonError::into_inner);
         self.numbered.send_replace(update.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = update.number.max(1);
-        let now = followed.push(&self.table.borrow().table, update);
-        self.table.send_if_modified(|current| match now {
+        let assembled = assembler.push(&self.table.borrow().table, update);
+        self.table.send_if_modified(|current| match assembled {
             Some(table) if table != current.table || number != current.number => {
                 *current = NumberedTable { table, number };
                 true
@@ -188,12 +188,12 @@ impl Gateway {
             return None;
         }
         self.serve_bridge(address, prefix);
-        let (mut listens, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
+        let (mut dns, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
         let settled =
-            listens.wait_for(|listens| listens.at.contains(&ip) || listens.in_use.contains(&ip));
+            dns.wait_for(|dns| dns.at.contains(&ip) || dns.in_use.contains(&ip));
         let settled = timeout(READY_TIMEOUT, settled).await;
         let listening =
-            settled.is_ok_and(|settled| settled.is_ok_and(|listens| listens.at.contains(&ip)));
+            settled.is_ok_and(|settled| settled.is_ok_and(|dns| dns.at.contains(&ip)));
         listening.then_some(address)
     }
 
@@ -208,18 +208,18 @@ impl Gateway {
     }
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
-    pub async fn supervise(self, executable: PathBuf, around: HostState) {
+    pub async fn supervise(self, executable: PathBuf, host: HostState) {
         if self.dns_access == DnsAccess::Off && self.services == PortExposure::Nobody {
             // Stop a gateway that was started under a previous configuration.
             return self.stop().await;
         }
-        tokio::join!(self.keep_running(&executable, around), self.save_periodically());
+        tokio::join!(self.keep_running(&executable, host), self.save_periodically());
     }
 
-    async fn keep_running(&self, executable: &Path, mut around: HostState) {
+    async fn keep_running(&self, executable: &Path, mut host: HostState) {
         loop {
             let result = match self.connect(executable).await {
-                Ok(stream) => self.send_updates(stream, &mut around).await,
+                Ok(stream) => self.send_updates(stream, &mut host).await,
                 Err(error) => Err(error),
             };
             self.dns_listeners.send_replace(DnsListeners::default());
@@ -270,17 +270,17 @@ impl Gateway {
     }
 
     /// Sends every configuration change to the gateway until it exits.
-    async fn send_updates(&self, stream: UnixStream, around: &mut HostState) -> io::Result<()> {
-        let HostState { reach, allocated, published, runtime } = around;
+    async fn send_updates(&self, stream: UnixStream, host: &mut HostState) -> io::Result<()> {
+        let HostState { reach, allocated, published, runtime } = host;
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
         let (mut receive, mut send) = stream.into_split();
         let (mut table, mut bridge) = (self.table.subscribe(), self.bridge.subscribe());
-        let (mut told_table, mut told_names, mut told_machine) = (None, None, None);
-        let (mut told_number, mut certificates) = (0, self.certificates.subscribe());
+        let (mut sent_table, mut sent_listeners, mut sent_host_config) = (None, None, None);
+        let (mut sent_number, mut certificates) = (0, self.certificates.subscribe());
         certificates.mark_changed();
-        let hear = async {
+        let read_messages = async {
             let mut last_in_use = Vec::new();
             while let Ok(Some(message)) = read_frame::<FromGateway>(&mut receive).await {
                 let (at, in_use) = match message {
@@ -303,9 +303,9 @@ impl Gateway {
                         continue;
                     }
                 };
-                let taken_now = in_use.iter().copied().collect();
+                let in_use_now = in_use.iter().copied().collect();
                 self.dns_listeners
-                    .send_replace(DnsListeners { at: at.into_iter().collect(), in_use: taken_now });
+                    .send_replace(DnsListeners { at: at.into_iter().collect(), in_use: in_use_now });
                 if in_use != last_in_use && !in_use.is_empty() {
                     tracing::info!(addresses = ?in_use, "port 53 is in use by another process, not serving DNS on these \
                          addresses");
@@ -313,30 +313,30 @@ impl Gateway {
                 last_in_use = in_use;
             }
         };
-        tokio::pin!(hear);
+        tokio::pin!(read_messages);
         loop {
-            let NumberedTable { table: now, number } = table.borrow_and_update().clone();
-            let mut updates = ServiceUpdate::between(told_table.as_ref(), &now);
-            if updates.is_empty() && told_number != number {
+            let NumberedTable { table: latest, number } = table.borrow_and_update().clone();
+            let mut updates = ServiceUpdate::between(sent_table.as_ref(), &latest);
+            if updates.is_empty() && sent_number != number {
                 updates.push(ServiceUpdate::default());
             }
             updates.iter_mut().for_each(|update| update.number = number);
-            told_number = number;
-            for updates in updates {
-                write_frame(&mut send, &ToGateway::Services(updates))
+            sent_number = number;
+            for update in updates {
+                write_frame(&mut send, &ToGateway::Services(update))
                     .await
                     .map_err(io::Error::other)?;
             }
-            told_table = Some(now);
+            sent_table = Some(latest);
             let host_config = self.host_config(
                 &reach.borrow_and_update(),
                 &allocated.borrow_and_update(),
                 &published.borrow_and_update(),
             );
-            if told_machine.as_ref() != Some(&host_config) {
+            if sent_host_config.as_ref() != Some(&host_config) {
                 let message = ToGateway::Network(host_config.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
-                told_machine = Some(host_config);
+                sent_host_config = Some(host_config);
             }
             if certificates.has_changed().unwrap_or(false) {
                 let mut all = certificates.borrow_and_update().clone();
@@ -348,16 +348,16 @@ impl Gateway {
             self.yields_dns_port.send_replace(yields);
             let (subnet, node_ip) =
                 (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
-            let silent = yields || self.dns_access == DnsAccess::Off;
-            let names =
-                if silent { Vec::new() } else { dns_addresses(self.dns_access, subnet, &node_ip) };
-            if told_names.as_ref() != Some(&names) {
-                let message = ToGateway::DnsListeners(names.clone());
+            let dns_disabled = yields || self.dns_access == DnsAccess::Off;
+            let listeners =
+                if dns_disabled { Vec::new() } else { dns_addresses(self.dns_access, subnet, &node_ip) };
+            if sent_listeners.as_ref() != Some(&listeners) {
+                let message = ToGateway::DnsListeners(listeners.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
-                told_names = Some(names);
+                sent_listeners = Some(listeners);
             }
             tokio::select! {
-                () = &mut hear => return Err(io::ErrorKind::ConnectionReset.into()),
+                () = &mut read_messages => return Err(io::ErrorKind::ConnectionReset.into()),
                 Ok(()) = table.changed() => {}
                 Ok(()) = bridge.changed() => {}
                 Ok(()) = certificates.changed() => certificates.mark_changed(),
@@ -432,15 +432,15 @@ fn nft_identifier(name: &str) -> String {
 
 /// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
 /// allowed, can resolve only cluster names.
-fn dns_addresses(whom: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
+fn dns_addresses(access: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
     let local_listener =
         |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Subnet(prefix) };
-    let mut names = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
-    names.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
+    let mut listeners = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
+    listeners.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
     let node_ip = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
-    let node_ip = node_ip.filter(|_| whom == DnsAccess::Network);
-    names.extend(node_ip.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
-    names
+    let node_ip = node_ip.filter(|_| access == DnsAccess::Network);
+    listeners.extend(node_ip.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
+    listeners
 }
 
 /// Returns whether the peer process runs `executable`.
@@ -459,13 +459,13 @@ mod tests {
     fn tables_from_older_leaders_are_not_acknowledged() {
         let directory = tempfile::tempdir().expect("a directory");
         let cache = GatewayCache::new(directory.path(), &NodeKey::generate().expect("a key"));
-        let whom = (DnsAccess::Network, PortExposure::Network);
-        let gateway = Gateway::new(directory.path().into(), whom, String::new(), cache);
+        let access = (DnsAccess::Network, PortExposure::Network);
+        let gateway = Gateway::new(directory.path().into(), access, String::new(), cache);
         let (_, ack_required) = gateway.applied_table();
         for (number, expected) in [(5, true), (0, false), (6, true)] {
             gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
             assert_eq!(*ack_required.borrow(), expected, "{number}");
-            assert_ne!(gateway.table.borrow().number, 0, "it is newer than that on the disk");
+            assert_ne!(gateway.table.borrow().number, 0, "number 0 is reserved for the cached table");
         }
         gateway.begin_session();
         assert!(!*ack_required.borrow());
@@ -474,9 +474,9 @@ mod tests {
     #[test]
     fn other_hosts_can_query_dns_only_when_allowed() {
         let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
-        let listeners = |whom, reach| -> Vec<(String, bool)> {
-            let names = dns_addresses(whom, bridge, reach).into_iter();
-            names.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
+        let listeners = |access, reach| -> Vec<(String, bool)> {
+            let listeners = dns_addresses(access, bridge, reach).into_iter();
+            listeners.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
         };
         let local = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
         let lan = [&local[..], &[("192.168.1.5".to_string(), false)]].concat();

@@ -30,13 +30,19 @@ pub struct IndexWriter {
 }
 
 impl IndexWriter {
-    /// Continues the index in `file`, or starts anew if it belongs to another log. The file must be
+    /// Continues the index in `file`, or starts anew if it does not match the log. The file must be
     /// open for reading and appending.
-    pub fn new(file: File, inode: u64) -> Self {
+    pub fn new(file: File, inode: u64, log_bytes: u64) -> Self {
         let entries = entry_count(&file).filter(|count| *count > 0 && belongs_to(&file, inode));
         let last = entries.and_then(|count| read_entry(&file, count - 1));
-        let bytes = entries.map_or(0, |count| (count + 1) * PAIR_BYTES);
+        let last = last.filter(|(offset, _)| *offset < log_bytes);
+        let bytes = last.and(entries).map_or(0, |count| (count + 1) * PAIR_BYTES);
         Self { file, inode, bytes, last }
+    }
+
+    /// Discards all entries, because the log was truncated.
+    pub fn reset(&mut self) {
+        (self.bytes, self.last) = (0, None);
     }
 
     /// Returns the size of the index.
@@ -47,14 +53,11 @@ impl IndexWriter {
     /// Records that the line at `offset` was written at `time`.
     pub fn record(&mut self, offset: u64, time: Time) {
         match self.last {
-            Some((last_offset, last_time)) if offset > last_offset => {
-                if time == last_time {
-                    return;
-                }
-            }
-            // The index is new, or the task has truncated its log.
-            _ => {
-                (self.bytes, self.last) = (0, None);
+            // The offset does not advance while the disk is full.
+            Some((last_offset, last_time)) if offset <= last_offset || time == last_time => return,
+            Some(_) => {}
+            None => {
+                self.bytes = 0;
                 if self.file.set_len(0).is_err() || !self.append(self.inode, 0) {
                     return;
                 }
@@ -148,7 +151,7 @@ mod tests {
     use tempfile::NamedTempFile;
 
     fn writer(file: &NamedTempFile, inode: u64) -> IndexWriter {
-        IndexWriter::new(File::options().read(true).append(true).open(file).unwrap(), inode)
+        IndexWriter::new(File::options().read(true).append(true).open(file).unwrap(), inode, u64::MAX)
     }
 
     fn reader(file: &NamedTempFile, inode: u64) -> Option<IndexReader> {
@@ -179,9 +182,12 @@ mod tests {
     fn starts_anew_for_a_truncated_or_replaced_log() {
         let file = NamedTempFile::new().unwrap();
         let mut index = writer(&file, 7);
-        [(0, 1), (50, 2), (0, 3)]
-            .into_iter()
-            .for_each(|(offset, ms)| index.record(offset, Time(ms)));
+        for (offset, ms) in [(0, 1), (50, 2), (50, 3), (45, 4)] {
+            index.record(offset, Time(ms));
+        }
+        assert_eq!(reader(&file, 7).unwrap().time_of(0), Some(Time(1)), "failed writes erase nothing");
+        index.reset();
+        index.record(0, Time(3));
         assert_eq!(reader(&file, 7).unwrap().time_of(60), Some(Time(3)));
         assert!(reader(&file, 8).is_none());
         writer(&file, 8).record(70, Time(4));

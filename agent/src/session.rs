@@ -103,7 +103,7 @@ pub(crate) async fn maintain(
 ) {
     let mut pause = REDIAL_MIN;
     let mut preferred: Option<NodeId> = None;
-    let mut doubters = RejectingMasters::default();
+    let mut rejecting = RejectingMasters::default();
     let mut addresses = speaker.directory.changes();
     loop {
         addresses.mark_unchanged();
@@ -111,11 +111,11 @@ pub(crate) async fn maintain(
         let first = preferred.take();
         let result = tokio::select! {
             () = shutdown.cancelled() => return,
-            result = session(&endpoint, &speaker, first.as_ref(), &doubters, &mut welcomed) => result,
+            result = session(&endpoint, &speaker, first.as_ref(), &rejecting, &mut welcomed) => result,
         };
         if welcomed {
             speaker.reconciling.set_connected(false).await;
-            (pause, doubters) = (REDIAL_MIN, RejectingMasters::default());
+            (pause, rejecting) = (REDIAL_MIN, RejectingMasters::default());
         }
         // Removal is final once the leader has reported it to any component of this node.
         let removed = *endpoint.dismissal().borrow() == Some(Dismissal::Removed);
@@ -140,7 +140,7 @@ pub(crate) async fn maintain(
                     () = tokio::time::sleep(jittered(REDIAL_REJECTED)) => continue,
                 }
             }
-            Err(SessionError::RejectedByMaster(master)) => doubters.record(master),
+            Err(SessionError::RejectedByMaster(master)) => rejecting.record(master),
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 tracing::info!(error, "no session with the leader, retrying");
@@ -175,12 +175,12 @@ async fn dial(
     endpoint: &Endpoint,
     directory: &Directory,
     preferred: Option<&NodeId>,
-    doubters: &RejectingMasters,
+    rejecting: &RejectingMasters,
 ) -> Result<Link, SessionError> {
     let mut masters = directory.masters();
     // The sort is stable, so among equals the most recently seen address stays first.
     masters.sort_by_key(|(id, _)| {
-        (doubters.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
+        (rejecting.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
     });
     let dials = masters.into_iter().enumerate().map(|(index, (id, address))| async move {
         tokio::time::sleep(STAGGER * u32::try_from(index).unwrap_or(u32::MAX)).await;
@@ -204,10 +204,10 @@ async fn session(
     endpoint: &Endpoint,
     speaker: &SessionContext,
     preferred: Option<&NodeId>,
-    doubters: &RejectingMasters,
+    rejecting: &RejectingMasters,
     welcomed: &mut bool,
 ) -> Result<(), SessionError> {
-    let link = dial(endpoint, &speaker.directory, preferred, doubters).await?;
+    let link = dial(endpoint, &speaker.directory, preferred, rejecting).await?;
     let connection = CloseOnDrop(link.connection.clone());
     let address: SocketAddr = link.connection.remote_address();
     if let Some(peer) = &link.peer {

@@ -107,7 +107,7 @@ pub struct NodeArgs {
     /// Parent of this node's cgroups [default: /bramble, or derived from --data-dir]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
-    /// How long the cluster waits for an agent after a graceful shutdown [default: 75s]
+    /// How long after an agent's process exits its tasks are marked unreachable [default: 75s]
     #[arg(long, value_name = "TIME")]
     agent_timeout: Option<String>,
     /// Do not move tasks to new or returning nodes (`rebalance = false` in the config file)
@@ -116,8 +116,8 @@ pub struct NodeArgs {
     /// How long a voter may be unreachable before another master replaces it [default: 20s]
     #[arg(long, value_name = "TIME")]
     voter_grace: Option<String>,
-    /// How long an update of all masters can be rolled back before the cluster enables its new
-    /// features [default: 10m]
+    /// How long all masters must run a new version before the cluster enables its features. Until
+    /// then, you can downgrade [default: 10m]
     #[arg(long, value_name = "TIME")]
     update_grace: Option<String>,
     /// TOML config file [default: /etc/bramble/bramble.toml, if it exists]

@@ -81,10 +81,10 @@ enum Command {
     /// with the token.
     #[command(mut_args(config::hide_runtime_flags))]
     Restore(RestoreArgs),
-    /// Make this the only master after permanent loss of quorum
+    /// Make this node the only master after permanent loss of quorum
     ///
-    /// Changes that only the lost masters had stored are lost. Those masters must be wiped before
-    /// they rejoin. If this node is running, it is stopped first; its apps keep running.
+    /// Changes that were not replicated to this node are lost. The other masters must be wiped
+    /// before they rejoin. If this node is running, it is stopped first; its apps keep running.
     #[command(mut_args(config::hide_runtime_flags))]
     Recover(RecoverArgs),
     /// Stop this node and remove its containers and data

@@ -104,10 +104,10 @@ impl Gateway {
         predecessor: Option<UnixStream>,
     ) -> Self {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
-        let (received_table, followed) = <_>::default();
+        let (received_table, assembler) = <_>::default();
         let certificates = BTreeMap::new();
         let mut gateway =
-            Self { dns, services, received_table, assembler: followed, certificates, predecessor };
+            Self { dns, services, received_table, assembler, certificates, predecessor };
         if let Some(HandoverState { table, number, network: node, certificates }) = knowledge {
             gateway.set_certificates(certificates);
             gateway.services.sources.send_modify(|sources| sources.node = node);

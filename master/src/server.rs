@@ -85,7 +85,7 @@ pub struct MasterConfig {
     pub rebalance: bool,
     /// How long a voter may be unreachable before another master replaces it.
     pub voter_grace: Duration,
-    /// How long an update of all masters can be rolled back.
+    /// How long all masters must run a new version before its features prevent a downgrade.
     pub update_grace: Duration,
     /// The ACME server from which HTTPS certificates are ordered.
     pub acme: Option<AcmeServer>,

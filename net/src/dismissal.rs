@@ -2,7 +2,7 @@
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-/// A reason for closing a link that is sent to the peer.
+/// The reason sent to a peer when its link is closed permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
     /// The node is not a member of the cluster any more.
@@ -14,9 +14,9 @@ pub enum Dismissal {
 /// QUIC application error codes. They are part of the protocol.
 const CODE_REMOVED: u32 = 71;
 const CODE_CLONED: u32 = 72;
-/// Generic close code, shared with many other closures. Nodes that use the first format recognize a
-/// rejection by comparing its reason byte for byte. Neither the code nor the reason may change,
-/// even if the user-facing text does.
+/// Generic close code, also used for many other close reasons. Older nodes (format version 1)
+/// recognize a rejection by comparing its reason byte for byte. Neither the code nor the reason may
+/// change, even if the user-facing text does.
 const CODE_REJECTED: u32 = 1;
 const REASON_REJECTED: &[u8] = b"this node was removed from the cluster";
 
@@ -93,9 +93,9 @@ mod tests {
             (closed(CODE_REJECTED, b"this node does not answer that"), None, false),
             (ConnectionError::TimedOut, None, false),
         ];
-        for (error, verdict, hearsay) in rows {
-            assert_eq!(Dismissal::of(&error), verdict, "{error:?}");
-            assert_eq!(Dismissal::is_unconfirmed_rejection(&error), hearsay, "{error:?}");
+        for (error, dismissal, is_unconfirmed) in rows {
+            assert_eq!(Dismissal::of(&error), dismissal, "{error:?}");
+            assert_eq!(Dismissal::is_unconfirmed_rejection(&error), is_unconfirmed, "{error:?}");
         }
     }
 }

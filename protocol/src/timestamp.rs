@@ -3,7 +3,7 @@
 use bramble_core::model::Time;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
-use time::{OffsetDateTime, UtcOffset};
+use time::OffsetDateTime;
 
 /// Formats a time as `2016-01-02T03:04:05.678Z`.
 pub fn format(time: Time) -> String {
@@ -16,7 +16,7 @@ pub fn format(time: Time) -> String {
 
 /// Parses an RFC 3339 timestamp with any offset. Returns `None` if the text is invalid.
 pub fn parse(text: &str) -> Option<Time> {
-    let datetime = OffsetDateTime::parse(text, &Rfc3339).ok()?.to_offset(UtcOffset::UTC);
+    let datetime = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     u64::try_from(datetime.unix_timestamp_nanos() / 1_000_000).ok().map(Time)
 }
 
@@ -31,5 +31,10 @@ mod tests {
         }
         assert_eq!(parse("2016-01-02T04:04:05.678+01:00"), parse("2016-01-02T03:04:05.678Z"));
         assert_eq!(parse("yesterday"), None);
+    }
+
+    #[test]
+    fn an_offset_may_reach_beyond_the_last_year() {
+        assert_eq!(parse("9999-12-31T23:59:59-01:00"), Some(Time(253_402_304_399_000)));
     }
 }

@@ -53,7 +53,7 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[test]
 fn a_leader_without_a_quorum_reports_no_leader() {
-    if !can_set_up("a leader deserted") {
+    if !can_set_up("a leader without a quorum") {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
@@ -71,7 +71,7 @@ fn a_leader_without_a_quorum_reports_no_leader() {
     let body = r#"{"env":{"NEVER":"1"}}"#;
     let rejected =
         cluster.lab.node(leader).request("PUT", "/v2/apps/nothing", Some(body), REQUEST_TIMEOUT);
-    let rejected = rejected.expect("an answer, and soon");
+    let rejected = rejected.expect("a response before the timeout");
     assert!(rejected.status == 503 && !rejected.body.is_empty(), "{rejected:?}");
     cluster.lab.start(rest);
     cluster.wait_healthy();
@@ -93,7 +93,7 @@ fn a_leader_that_is_cut_off_steps_down() {
     cluster.leader_among(&rest);
     println!("leader cut off: writable after {:?}", clients.until_writable(cut));
     // The old leader must refuse writes, because they would be lost.
-    cluster.wait_for("a refusal of the old leader", || {
+    cluster.wait_for("the old leader to reject writes", || {
         let body = r#"{"env":{"NEVER":"1"}}"#;
         let response = cluster.lab.node(leader).request(
             "PUT",
@@ -120,7 +120,7 @@ fn a_leader_behind_a_one_way_partition_is_replaced() {
     type Fault = fn(&Cluster, usize, bool);
     let faults: [(&str, Fault); 2] = [
         ("mute", |cluster, host, on| cluster.lab.mute(host, on)),
-        ("deaf", |cluster, host, on| cluster.lab.deafen(host, on)),
+        ("deaf", |cluster, host, on| cluster.lab.drop_incoming(host, on)),
     ];
     for (name, fault) in faults {
         let leader = cluster.leader();

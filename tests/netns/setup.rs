@@ -25,9 +25,9 @@ fn the_lab_controls_links_addresses_and_power() {
     lab.mute(1, true);
     assert!(!reaches(&lab, 0, 1));
     lab.mute(1, false);
-    lab.deafen(1, true);
+    lab.drop_incoming(1, true);
     assert!(!reaches(&lab, 0, 1));
-    lab.deafen(1, false);
+    lab.drop_incoming(1, false);
     assert!(reaches(&lab, 0, 1));
     lab.split(&[&[0], &[1, 2]]);
     assert!(!reaches(&lab, 0, 1) && reaches(&lab, 1, 2));

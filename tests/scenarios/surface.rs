@@ -18,7 +18,7 @@ fn url(path: &str) -> String {
 fn terms(node: &Node) -> Vec<u64> {
     let log = node.log();
     let elections = log.lines().filter(|line| line.contains("leadership changed term="));
-    let elections = elections.filter(|line| line.ends_with("here=true"));
+    let elections = elections.filter(|line| line.ends_with("is_leader=true"));
     let term = |line: &str| {
         let (_, rest) = line.split_once("term=")?;
         rest.split(' ').next()?.parse().ok()

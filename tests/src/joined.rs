@@ -104,5 +104,9 @@ impl Drop for JoinedAgent {
         if !output.status.success() {
             eprintln!("bramble down: {}", String::from_utf8_lossy(&output.stderr));
         }
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(self.run_dir.with_file_name("log"));
+            eprintln!("log of {}:\n{}", self.name, log.unwrap_or_default());
+        }
     }
 }

@@ -29,12 +29,12 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         ("settings", texts.settings),
         ("create", texts.create),
     ] {
-        let is_seen = match path {
+        let is_visible = match path {
             "images" | "volumes" | "events" => request.may(Role::View, "/"),
             "create" => request.may_somewhere(Role::Operate),
             _ => true,
         };
-        if !is_seen {
+        if !is_visible {
             continue;
         }
         let current = if section == path { " aria-current=\"page\"" } else { "" };
@@ -57,8 +57,8 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         <p id=\"said\" role=\"alert\" hidden data-login=\"{}\" data-force=\"{}\"></p>\
         <main id=\"main\" data-hash=\"{}\"><h1>{}</h1>{}</main></body></html>\n",
         Text(texts.offline),
-        Text(texts.login_over),
-        Text(texts.force_asks),
+        Text(texts.session_expired),
+        Text(texts.confirm_force),
         Text(hash),
         Text(&view.title),
         view.html
@@ -79,8 +79,8 @@ pub struct LoginForm<'a> {
 
 /// Renders the login page.
 pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
-    let LoginForm { next, error: wrong, first } = form;
-    let typed = wrong.map_or("", |(_, typed)| typed);
+    let LoginForm { next, error, first } = form;
+    let username = error.map_or("", |(_, username)| username);
     let mut html = head(texts.log_in, texts, &[]);
     add!(
         html,
@@ -88,8 +88,8 @@ pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
         languages(texts),
         Text(if first { texts.first_user } else { texts.log_in })
     );
-    if let Some((wrong, _)) = wrong {
-        add!(html, "<p role=\"alert\" class=\"wrong\">{}</p>", Text(wrong));
+    if let Some((error, _)) = error {
+        add!(html, "<p role=\"alert\" class=\"wrong\">{}</p>", Text(error));
     }
     let (action, password, button) = match first {
         true => ("first-user", "new-password", texts.create_now),
@@ -114,10 +114,10 @@ pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
         <label>{} <input name=\"password\" type=\"password\" autocomplete=\"{password}\" required{}></label>\
         <button>{}</button></form>",
         Text(texts.user),
-        Text(typed),
-        if first || !typed.is_empty() { "" } else { " autofocus" },
+        Text(username),
+        if first || !username.is_empty() { "" } else { " autofocus" },
         Text(texts.password),
-        if first || typed.is_empty() { "" } else { " autofocus" },
+        if first || username.is_empty() { "" } else { " autofocus" },
         Text(button)
     );
     if !first {
@@ -126,7 +126,7 @@ pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
     html + "</main></body></html>\n"
 }
 
-fn head(title: &str, texts: &Texts, needs: &[&str]) -> String {
+fn head(title: &str, texts: &Texts, assets: &[&str]) -> String {
     let mut html = format!(
         "<!doctype html><html lang=\"{}\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width, initial-scale=1\"><title>{} - bramble</title><link rel=\"icon\" \
@@ -134,7 +134,7 @@ fn head(title: &str, texts: &Texts, needs: &[&str]) -> String {
         texts.language.code(),
         Text(title)
     );
-    for file in ["style.css", "script.js"].iter().chain(needs) {
+    for file in ["style.css", "script.js"].iter().chain(assets) {
         match file.ends_with(".css") {
             true => add!(html, "<link rel=\"stylesheet\" href=\"/ui/{file}\">"),
             false => add!(html, "<script src=\"/ui/{file}\" defer></script>"),

@@ -45,7 +45,7 @@ pub fn list(
             method: "DELETE",
             path: format!("/v1/bramble/images/{}", UrlPart(&image.reference)),
             body: String::new(),
-            confirm: Some(format!("{}: {}", image.reference, texts.remove_image_asks)),
+            confirm: Some(format!("{}: {}", image.reference, texts.confirm_remove_image)),
         };
         let remove = if operates { remove.to_string() } else { String::new() };
         add!(

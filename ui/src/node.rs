@@ -47,7 +47,7 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -
             method: "POST",
             path,
             body: String::new(),
-            confirm: Some(format!("{}: {}", agent.name, texts.drain_asks)),
+            confirm: Some(format!("{}: {}", agent.name, texts.confirm_drain)),
         },
     };
     let remove = Action {

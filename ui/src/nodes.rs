@@ -97,10 +97,10 @@ fn allocations(
 /// Renders a node's resource allocation as meters.
 pub fn meters(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let mut html = String::from("<span class=\"meters\">");
-    for ResourceAllocation { name, used, total, summary: caption } in
+    for ResourceAllocation { name, used, total, summary } in
         allocations(snapshot, request, agent)
     {
-        let label = format!("{name}: {caption}");
+        let label = format!("{name}: {summary}");
         add!(
             html,
             "<span title=\"{}\"><small>{}</small><meter min=\"0\" max=\"{}\" value=\"{used}\" aria-label=\"{}\"></meter></span>",

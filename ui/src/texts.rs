@@ -164,7 +164,7 @@ texts! {
     definition: "Definition", "정의", "定义", "定義";
     history: "Change history", "변경 기록", "操作记录", "変更履歴";
     drain: "Drain", "비우기", "排空", "退避";
-    drain_asks: "Drain this node? Scheduling stops and its tasks migrate to other nodes.", "태스크를 다른 노드로 옮기고 새 태스크를 받지 않게 할까요?", "要把任务移到其他节点并不再分配新任务吗？", "タスクを他のノードに移し、新しいタスクを割り当てないようにしますか？";
+    confirm_drain: "Drain this node? Scheduling stops and its tasks migrate to other nodes.", "태스크를 다른 노드로 옮기고 새 태스크를 받지 않게 할까요?", "要把任务移到其他节点并不再分配新任务吗？", "タスクを他のノードに移し、新しいタスクを割り当てないようにしますか？";
     undrain: "Resume scheduling", "다시 열기", "重新开放", "再開";
     draining: "draining", "비우는 중", "正在排空", "退避中";
     temperature: "Temperature", "온도", "温度", "温度";
@@ -192,8 +192,8 @@ texts! {
          and volume data are not included.", "모든 정의, 시크릿, 키를 암호 구문으로 암호화한 파일 하나입니다. 이미지와 볼륨 데이터는 들어 있지 않습니다.", "一个文件，包含全部定义、机密和密钥，并用口令加密。不包含镜像和卷数据。", "すべての定義、シークレット、鍵をパスフレーズで暗号化した1つのファイルです。イメージとボリュームのデータは含まれません。";
     being_removed: "removing", "삭제 중", "正在删除", "削除中";
     changed_asks: "This app was modified while you were editing it. Overwrite those changes?", "그사이 다른 사람이 이 앱을 변경했습니다. 그 변경을 덮어쓸까요?", "期间有人修改了该应用。要覆盖其修改吗？", "その間に他の人がこのアプリを変更しました。置き換えますか？";
-    force_asks: "A deployment is already in progress. Override it?", "아직 배포가 진행 중입니다. 이 변경으로 대체할까요?", "仍有部署正在进行。要用此更改取代它吗？", "まだデプロイが進行中です。この変更で置き換えますか？";
-    login_over: "Your session has expired. Log in again in another tab, then retry.", "로그인이 만료되었습니다. 다른 탭에서 다시 로그인한 뒤 다시 시도하세요.", "登录已失效。请在另一个标签页重新登录，然后重试。", "ログインの有効期限が切れました。別のタブでログインし直してから、もう一度実行してください。";
+    confirm_force: "A deployment is already in progress. Override it?", "아직 배포가 진행 중입니다. 이 변경으로 대체할까요?", "仍有部署正在进行。要用此更改取代它吗？", "まだデプロイが進行中です。この変更で置き換えますか？";
+    session_expired: "Your session has expired. Log in again in another tab, then retry.", "로그인이 만료되었습니다. 다른 탭에서 다시 로그인한 뒤 다시 시도하세요.", "登录已失效。请在另一个标签页重新登录，然后重试。", "ログインの有効期限が切れました。別のタブでログインし直してから、もう一度実行してください。";
     take_back_asks: "Roll back this deployment? Any app it created will be removed.", "이 변경을 되돌릴까요? 이 변경으로 만들어진 앱은 삭제됩니다.", "要撤销此更改吗？由它创建的应用会被删除。", "この変更を元に戻しますか？これで作成されたアプリは削除されます。";
     change_password: "Change password", "비밀번호 변경", "修改密码", "パスワードを変更";
     changed: "Updated", "변경됨", "修改时间", "変更";
@@ -263,7 +263,7 @@ texts! {
     protocol: "Protocol", "프로토콜", "协议", "プロトコル";
     put: "Save", "저장", "保存", "保存";
     remove: "Remove", "삭제", "删除", "削除";
-    remove_image_asks: "Remove this image from all nodes?", "모든 노드에서 삭제할까요?", "要从所有节点上删除吗？", "すべてのノードから削除しますか？";
+    confirm_remove_image: "Remove this image from all nodes?", "모든 노드에서 삭제할까요?", "要从所有节点上删除吗？", "すべてのノードから削除しますか？";
     remove_machine: "Remove node", "영구 제거", "永久移除", "完全に取り除く";
     remove_machine_asks: "Permanently remove this node from the cluster? It cannot reconnect, its tasks are \
          rescheduled, and its persistent volume data is lost.", "클러스터에서 제거할까요? 이후 거부되며 태스크는 다른 곳에서 실행되고, 영구 볼륨의 데이터는 사라집니다.", "要把它移出集群吗？之后它会被拒绝，其任务在别处运行，其持久卷的数据会丢失。", "クラスターから取り除きますか？以後は拒否され、タスクは他で実行され、永続ボリュームのデータは失われます。";

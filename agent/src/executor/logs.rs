@@ -49,7 +49,13 @@ impl LogFile {
         // If the task has deleted the file, further writes to it would be lost. If the task has
         // truncated it or written to it, the size has changed.
         match self.file.as_ref().and_then(|file| file.metadata().ok()) {
-            Some(metadata) if metadata.nlink() > 0 => self.written = metadata.len(),
+            Some(metadata) if metadata.nlink() > 0 => {
+                if let Some(index) = self.index.as_mut().filter(|_| metadata.len() < self.written) {
+                    index.reset();
+                    self.mid_line = false;
+                }
+                self.written = metadata.len();
+            }
             _ => self.reopen(),
         }
         let index_bytes = self.index.as_ref().map_or(0, IndexWriter::bytes);
@@ -101,8 +107,7 @@ impl LogFile {
                 Err(_) => {
                     // Truncate instead: losing old lines is better than unbounded growth.
                     let _full = self.file.as_ref().map(|f| f.set_len(0));
-                    self.written = 0;
-                    return;
+                    return self.reopen();
                 }
             }
         }
@@ -115,7 +120,7 @@ impl LogFile {
         self.written = metadata.as_ref().map_or(0, |metadata| metadata.len());
         self.index = metadata.and_then(|metadata| {
             let file = self.open_for_append(&log_index::file_name(self.name), OFlag::O_RDWR)?;
-            Some(IndexWriter::new(file, metadata.ino()))
+            Some(IndexWriter::new(file, metadata.ino(), metadata.len()))
         });
     }
 

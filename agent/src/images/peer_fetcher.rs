@@ -124,7 +124,7 @@ impl PeerFetcher {
 
     async fn fetch_from(
         &self,
-        whom: Candidates,
+        candidates: Candidates,
         store: &Arc<Store>,
         selector: ImageSelector<'_>,
         tried: &mut FetchAttempts,
@@ -132,7 +132,7 @@ impl PeerFetcher {
     ) -> Result<bool, ImageError> {
         let mut import = None;
         let result =
-            self.fetch_with_retries(&whom, &mut import, store, selector, tried, progress).await;
+            self.fetch_with_retries(&candidates, &mut import, store, selector, tried, progress).await;
         if let Some(import) = import {
             import.finish().await?;
         }
@@ -141,7 +141,7 @@ impl PeerFetcher {
 
     async fn fetch_with_retries(
         &self,
-        whom: &Candidates,
+        candidates: &Candidates,
         import: &mut Option<Import>,
         store: &Arc<Store>,
         (reference, digests): ImageSelector<'_>,
@@ -150,7 +150,7 @@ impl PeerFetcher {
     ) -> Result<bool, ImageError> {
         for attempt in 1.. {
             // Query on every attempt, because another node may have fetched the image since.
-            let candidates = match whom {
+            let candidates = match candidates {
                 Candidates::FromLeader => self.holders_from_leader(reference, tried).await,
                 Candidates::Fixed(nodes) => nodes.clone(),
             };

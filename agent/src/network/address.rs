@@ -2,7 +2,7 @@
 //!
 //! Pure: makes no system calls.
 
-use bramble_core::model::SubnetShare;
+use bramble_core::model::SubnetAssignment;
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -134,13 +134,13 @@ impl FromStr for Subnet {
 
 /// Returns the candidate subnets for a share in order of preference, or none if its number is too
 /// high.
-pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
+pub fn shares(share: SubnetAssignment) -> impl Iterator<Item = Subnet> {
     SHARED.into_iter().filter_map(move |range| range.part(usize::from(share.number)))
 }
 
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
 /// overlap `in_use`, because those belong to other networks.
-pub fn remote_ranges(share: SubnetShare, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
+pub fn remote_ranges(share: SubnetAssignment, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
     let assigned = u32::from(share.assigned).max(GIVEN_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(assigned.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn no_two_agents_share_a_subnet() {
-        let share = |number, assigned| SubnetShare { number, assigned };
+        let share = |number, assigned| SubnetAssignment { number, assigned };
         let first = |number| shares(share(number, 0)).next();
         let mut seen = BTreeSet::new();
         for number in 0..256 {

@@ -8,7 +8,7 @@ use super::link::{LinkError, Netlink, Veth, disable_ipv6, veth_name};
 use super::namespace::Namespace;
 use super::publish::{NftPublisher, PortMaps, PortPublisher, PublishError};
 use super::{NetworkConfig, PublishMode};
-use bramble_core::model::{SubnetShare, TaskId};
+use bramble_core::model::{SubnetAssignment, TaskId};
 use bramble_net::enable_forwarding;
 use std::collections::BTreeSet;
 use std::fs;
@@ -68,8 +68,8 @@ impl Bridge {
     /// No subnet is free, or the kernel rejects a request.
     pub async fn open(
         config: &NetworkConfig,
-        publication: PublishMode,
-        share: Option<SubnetShare>,
+        publish_mode: PublishMode,
+        share: Option<SubnetAssignment>,
         watched: &watch::Sender<PortMaps>,
     ) -> Result<Bridge, BridgeError> {
         let links = Netlink::open().map_err(BridgeError::Link)?;
@@ -89,7 +89,7 @@ impl Bridge {
             name: config.bridge.clone(),
             index,
             subnet,
-            publishing: PortPublisher::new(nft, publication, watched.clone()),
+            publishing: PortPublisher::new(nft, publish_mode, watched.clone()),
             links,
             addresses: Mutex::new(AddressPool::new(subnet, used)),
         })
@@ -179,7 +179,7 @@ impl Bridge {
 pub(super) fn subnet_is_acceptable(
     subnet: Subnet,
     config: &NetworkConfig,
-    share: Option<SubnetShare>,
+    share: Option<SubnetAssignment>,
 ) -> bool {
     match (config.subnet, share) {
         (Some(wish), _) => wish == subnet,
@@ -194,7 +194,7 @@ pub(super) fn subnet_is_acceptable(
 async fn find_or_create(
     links: &Netlink,
     config: &NetworkConfig,
-    share: Option<SubnetShare>,
+    share: Option<SubnetAssignment>,
 ) -> Result<(u32, Subnet), BridgeError> {
     let name = &config.bridge;
     let mut existing = links.index_of(name).await.map_err(BridgeError::Link)?;
@@ -235,7 +235,7 @@ async fn find_or_create(
 async fn choose_subnet(
     links: &Netlink,
     config: &NetworkConfig,
-    share: Option<SubnetShare>,
+    share: Option<SubnetAssignment>,
     bridge_index: Option<u32>,
 ) -> Result<Subnet, BridgeError> {
     let in_use = links.networks(bridge_index).await.map_err(BridgeError::Link)?;

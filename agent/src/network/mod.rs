@@ -25,7 +25,7 @@ pub use namespace::NamespaceError;
 pub use publish::{PortMaps, PublishError, Transport};
 pub use self_test::self_test;
 
-use bramble_core::model::{HostAlert, PublishedPort, SubnetShare, TaskId};
+use bramble_core::model::{HostAlert, PublishedPort, SubnetAssignment, TaskId};
 use bridge::{Bridge, subnet_is_acceptable};
 use namespace::Namespace;
 use port_retry::retry_while_in_use;
@@ -95,7 +95,7 @@ pub struct Attached {
 /// The bridge of one agent and the tasks connected to it.
 pub struct Network {
     config: NetworkConfig,
-    publication: PublishMode,
+    publish_mode: PublishMode,
     /// `None` until the first task needs it.
     bridge: tokio::sync::Mutex<Option<Arc<Bridge>>>,
     tasks: Mutex<BTreeMap<TaskId, Attachment>>,
@@ -126,7 +126,7 @@ impl Network {
     /// See [`Network::open`].
     pub fn open_with(
         config: NetworkConfig,
-        publication: PublishMode,
+        publish_mode: PublishMode,
     ) -> Result<Network, NetworkError> {
         let name = &config.bridge;
         let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -136,7 +136,7 @@ impl Network {
         }
         Ok(Network {
             config,
-            publication,
+            publish_mode,
             bridge: tokio::sync::Mutex::new(None),
             tasks: Mutex::new(BTreeMap::new()),
             published: watch::Sender::default(),
@@ -155,7 +155,7 @@ impl Network {
         task_id: &TaskId,
         init_pid: i32,
         ports: &[PublishedPort],
-        share: Option<SubnetShare>,
+        share: Option<SubnetAssignment>,
     ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let bridge = self.open_bridge(share).await?;
@@ -305,7 +305,7 @@ impl Network {
         self.bridge.lock().await.as_ref().map(|bridge| bridge.subnet)
     }
 
-    async fn open_bridge(&self, share: Option<SubnetShare>) -> Result<Arc<Bridge>, NetworkError> {
+    async fn open_bridge(&self, share: Option<SubnetAssignment>) -> Result<Arc<Bridge>, NetworkError> {
         let mut slot = self.bridge.lock().await;
         if let Some(bridge) = slot.as_ref() {
             // The bridge is idle if no other call uses it and no task is connected.
@@ -316,7 +316,7 @@ impl Network {
             }
             *slot = None;
         }
-        let bridge = Bridge::open(&self.config, self.publication, share, &self.published).await;
+        let bridge = Bridge::open(&self.config, self.publish_mode, share, &self.published).await;
         let bridge = Arc::new(bridge.map_err(NetworkError::Bridge)?);
         *slot = Some(bridge.clone());
         Ok(bridge)

@@ -8,7 +8,7 @@ use bramble_protocol::executor::{ExecutorSecrets, ProcessKey};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// One task to create, with everything resolved except the user's name.
+/// One task to create, fully resolved except for the lookup of the user that it runs as.
 #[derive(Clone, Debug)]
 pub struct Launch {
     pub assignment: Assignment,

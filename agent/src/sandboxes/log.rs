@@ -193,6 +193,8 @@ pub struct LogReader {
     active: Option<LogSegment>,
     /// Set if lines are prefixed with their time.
     stamps: Option<LineState>,
+    /// Set until the first line that was written at or after this time has been found.
+    since: Option<Time>,
 }
 
 impl LogReader {
@@ -223,7 +225,7 @@ impl LogReader {
                 remaining -= found;
             }
         }
-        Ok(Self { current, rotated, active: part, stamps: None })
+        Ok(Self { current, rotated, active: part, stamps: None, since: None })
     }
 
     /// Skips the lines that were written before `time`.
@@ -231,8 +233,10 @@ impl LogReader {
     /// # Errors
     /// A file cannot be read.
     pub fn skip_before(&mut self, time: Time) -> Result<(), LogError> {
+        self.since = Some(time);
         for segment in [&mut self.rotated, &mut self.active].into_iter().flatten() {
             if segment.skip_before(time)? {
+                self.since = None;
                 break;
             }
         }
@@ -250,6 +254,17 @@ impl LogReader {
     /// # Errors
     /// A file cannot be read.
     pub fn read(&mut self) -> Result<Vec<u8>, LogError> {
+        if let Some(time) = self.since {
+            let current = LogSegment::open(&self.current)?;
+            let inode = |segment: &Option<LogSegment>| segment.as_ref().map(|segment| segment.inode);
+            if current.is_some() && inode(&current) != inode(&self.active) {
+                self.rotated = std::mem::replace(&mut self.active, current);
+            }
+            self.skip_before(time)?;
+            if self.since.is_some() {
+                return Ok(Vec::new());
+            }
+        }
         if let Some(rotated) = &mut self.rotated {
             let bytes = rotated.read_stamped(&mut self.stamps)?;
             if !bytes.is_empty() {
@@ -383,7 +398,7 @@ mod tests {
         let path = sandbox.join(log_index::file_name(name));
         let file = File::options().read(true).append(true).create(true).open(path).unwrap();
         let inode = fs::metadata(sandbox.join(name)).unwrap().ino();
-        let mut index = log_index::IndexWriter::new(file, inode);
+        let mut index = log_index::IndexWriter::new(file, inode, 0);
         lines.iter().for_each(|(offset, ms)| index.record(*offset, Time(*ms)));
     }
 
@@ -407,6 +422,13 @@ mod tests {
         assert_eq!(read(None, 2001, true), "03.000Z d\n");
         assert_eq!(read(None, 3001, false), "");
         assert_eq!(read(Some(1), 0, false), "d\n");
+        // A follower waits for the first line of a time that has not come yet.
+        let mut follower = LogReader::open(sandbox.path(), "stderr", None).unwrap();
+        follower.skip_before(Time(5000)).unwrap();
+        write_indexed(sandbox.path(), "stderr", "e\n", &[(0, 4000)]);
+        assert_eq!(follower.read().unwrap(), b"");
+        write_indexed(sandbox.path(), "stderr", "e\nf\n", &[(0, 4000), (2, 5000)]);
+        assert_eq!(follower.read().unwrap(), b"f\n");
         // The log of an older executor has no index.
         fs::remove_file(sandbox.path().join(".stdout.times")).unwrap();
         assert_eq!(read(None, 3001, true), "c\nd\n");

@@ -131,15 +131,15 @@ async fn receive_loop(
                 }
             }
             ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
-            ToAgent::Lease { requested_ms: asked_ms, ttl_ms } => {
+            ToAgent::Lease { requested_ms, ttl_ms } => {
                 // A lease cannot start in the future or last longer than one full lease period.
-                let until_ms = asked_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
+                let until_ms = requested_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
                 reconciling.renew(until_ms).await;
             }
             ToAgent::RemoveVolumes(ids) => {
                 reconciling.release_volumes(ids.into_iter().collect()).await
             }
-            ToAgent::Holders { request_id: inquiry, holders } => images.respond(inquiry, holders),
+            ToAgent::Holders { request_id, holders } => images.respond(request_id, holders),
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
                 match reconciling.apply_assignments(set).await? {
@@ -177,11 +177,11 @@ async fn send_loop(
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
         None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
     };
-    let mut told_serves = 0;
+    let mut reported_table = 0;
     let mut offers = Offers::new(agent.clone(), context.withheld);
     let mut sent = BTreeSet::new();
     let mut removed = reconciling.removed.clone();
-    let mut told_removed = BTreeSet::new();
+    let mut reported_removed = BTreeSet::new();
     let mut of_images = ImageReporter::of(images);
     let mut port_scans = tokio::time::interval(PORT_SCAN_INTERVAL);
     port_scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -203,11 +203,11 @@ async fn send_loop(
             write_frame(&mut send, &ToMaster::Statuses(unsent)).await?;
         }
         let all_removed = removed.borrow_and_update().clone();
-        let newly_removed: Vec<VolumeId> = all_removed.difference(&told_removed).cloned().collect();
+        let newly_removed: Vec<VolumeId> = all_removed.difference(&reported_removed).cloned().collect();
         if !newly_removed.is_empty() {
             write_frame(&mut send, &ToMaster::VolumesRemoved(newly_removed)).await?;
         }
-        told_removed = all_removed;
+        reported_removed = all_removed;
         of_images.send_updates(&mut send).await?;
         let reading = hardware.borrow_and_update().clone();
         let now = Agent { reach: agent.reach.clone(), ..with_hardware(context.bare, &reading) };
@@ -217,10 +217,10 @@ async fn send_loop(
             return Err(SessionError::Changed);
         }
         offers.set_hardware(reading);
-        let now_serves = *serves.borrow_and_update();
-        if *numbered.borrow_and_update() && now_serves != told_serves {
-            write_frame(&mut send, &ToMaster::TableApplied(now_serves)).await?;
-            told_serves = now_serves;
+        let applied_number = *serves.borrow_and_update();
+        if *numbered.borrow_and_update() && applied_number != reported_table {
+            write_frame(&mut send, &ToMaster::TableApplied(applied_number)).await?;
+            reported_table = applied_number;
         }
         offers.set_occupied_service_ports(occupied.borrow_and_update().clone());
         let offer = offers.next(&allocated.borrow_and_update());

@@ -54,16 +54,16 @@ mod tests {
 
     #[test]
     fn logs_on_the_second_rejection_and_then_once_a_minute() {
-        let mut doubters = RejectingMasters::default();
+        let mut rejecting = RejectingMasters::default();
         let (first, other, begin) = (NodeId::new("one"), NodeId::new("other"), Instant::now());
         let mut should_log = |id: &NodeId, after| {
-            doubters.should_log(id.clone(), begin + Duration::from_secs(after))
+            rejecting.should_log(id.clone(), begin + Duration::from_secs(after))
         };
         assert!(!should_log(&first, 0) && !should_log(&other, 0));
         assert!(should_log(&first, 1));
         assert!(!should_log(&other, 2) && !should_log(&first, 60));
         assert!(should_log(&other, 61));
-        assert!(doubters.contains(Some(&first)) && !doubters.contains(None));
-        assert!(!doubters.contains(Some(&NodeId::new("third"))));
+        assert!(rejecting.contains(Some(&first)) && !rejecting.contains(None));
+        assert!(!rejecting.contains(Some(&NodeId::new("third"))));
     }
 }

@@ -3,7 +3,7 @@
 mod history;
 mod host;
 
-pub use host::measure as measure_machine;
+pub use host::measure as measure_host;
 
 use crate::hardware::Hardware;
 use crate::reconciler::ReconcilerHandle;
@@ -65,7 +65,7 @@ impl UsageMeter {
                 let used = meter.runtime.usage(id.as_str())?;
                 Some(TaskUsage { id, app, busy_ms: used.busy_ms, memory_bytes: used.memory_bytes })
             });
-            (measure_machine(&meter.data_dir, &meter.sysfs), used.collect())
+            (measure_host(&meter.data_dir, &meter.sysfs), used.collect())
         };
         let (host, tasks): (HostUsage, Vec<TaskUsage>) =
             tokio::task::spawn_blocking(read).await.unwrap_or_default();

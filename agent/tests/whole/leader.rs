@@ -137,8 +137,8 @@ impl LeaderSession {
                 Ok(None)
             }
             Some(ToMaster::Images(_)) => Ok(None),
-            Some(ToMaster::FindHolders { request_id: inquiry, .. }) => {
-                let no_holders = ToAgent::Holders { request_id: inquiry, holders: Vec::new() };
+            Some(ToMaster::FindHolders { request_id, .. }) => {
+                let no_holders = ToAgent::Holders { request_id, holders: Vec::new() };
                 write_frame(&mut self.send, &no_holders).await.map_err(text)?;
                 Ok(None)
             }

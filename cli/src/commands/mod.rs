@@ -80,7 +80,7 @@ pub enum ClientCommand {
     History(workloads::history::HistoryArgs),
     /// List or cancel deployments in progress
     Deployments(deployment::deployments::DeploymentsArgs),
-    /// Roll back an app to its last working or a given version
+    /// Roll back an app to an earlier version
     Rollback(deployment::rollback::RollbackArgs),
     /// Promote a canary or blue/green deployment
     Promote(deployment::rollouts::DecisionArgs),
@@ -133,7 +133,7 @@ pub enum ClientCommand {
     Traffic(diagnostics::traffic::TrafficArgs),
     /// Generate an HAProxy configuration for all apps
     Haproxy(cluster::haproxy::HaproxyArgs),
-    /// Print the CA certificate for HTTPS to apps
+    /// Print the cluster's HTTPS CA certificate
     Ca(access::ca::CaArgs),
     /// Log in to a remote cluster
     ///

@@ -1,13 +1,13 @@
 //! Presents an agent's local tasks as cluster state, so its API can serve them when no master is
 //! reachable.
 
-use bramble_agent::usage::measure_machine;
+use bramble_agent::usage::measure_host;
 use bramble_agent::{AgentHandle, LocalTask};
 use bramble_core::model::{
     AdvertisedAddress, AgentId, App, AppRecord, Instance, Pod, State, Task, TaskContainer,
     TaskState, Time,
 };
-use bramble_master::api::{LocalStateSource, MeasureSource, TlsSource};
+use bramble_master::api::{LocalStateSource, UsageSource, TlsSource};
 use bramble_net::web_server_with;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::usage::UsageReport;
@@ -39,14 +39,14 @@ pub fn usage_source(
     agent: Arc<OnceLock<AgentHandle>>,
     data: PathBuf,
     sysfs: PathBuf,
-) -> MeasureSource {
+) -> UsageSource {
     Arc::new(move || {
         let (agent, data, sysfs) = (agent.get().cloned(), data.clone(), sysfs.clone());
         Box::pin(async move {
             match agent {
                 Some(agent) => agent.measure().await,
                 None => {
-                    UsageReport { host: measure_machine(&data, &sysfs), ..UsageReport::default() }
+                    UsageReport { host: measure_host(&data, &sysfs), ..UsageReport::default() }
                 }
             }
         })

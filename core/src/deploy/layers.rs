@@ -46,13 +46,13 @@ impl<'a> Graph<'a> {
         }
         for id in group.apps.keys() {
             let app = Node::App(id.as_str());
-            for around in GroupId::ancestors(id.as_str()) {
+            for ancestor in GroupId::ancestors(id.as_str()) {
                 // A group has a graph node only if it takes part in a dependency.
-                if graph.nodes.contains_key(&Node::Gate(around)) {
-                    graph.edge(app, Node::Gate(around));
+                if graph.nodes.contains_key(&Node::Gate(ancestor)) {
+                    graph.edge(app, Node::Gate(ancestor));
                 }
-                if graph.nodes.contains_key(&Node::Whole(around)) {
-                    graph.edge(Node::Whole(around), app);
+                if graph.nodes.contains_key(&Node::Whole(ancestor)) {
+                    graph.edge(Node::Whole(ancestor), app);
                 }
             }
         }

@@ -76,7 +76,7 @@ impl DnsRecords {
             [label, FRAMEWORK, ZONE] | [label, FRAMEWORK, "slave", ZONE] => {
                 match self.backends(label) {
                     // A connection to the service port on any gateway wakes the app.
-                    Some(_) if self.sleeps(label) => self.nodes(|node| node.agent),
+                    Some(_) if self.is_scaled_to_zero(label) => self.nodes(|node| node.agent),
                     Some(backends) => backends.map(|backend| backend.ip).collect(),
                     None => vec![self.task(label)?.ip],
                 }
@@ -160,9 +160,9 @@ impl DnsRecords {
         Some(self.services(label)?.flat_map(Service::serving))
     }
 
-    fn sleeps(&self, label: &str) -> bool {
-        let sleeps = |service: &Service| service.wakes() && service.serving().next().is_none();
-        self.services(label).is_some_and(|mut services| services.all(sleeps))
+    fn is_scaled_to_zero(&self, label: &str) -> bool {
+        let is_idle = |service: &Service| service.wakes() && service.serving().next().is_none();
+        self.services(label).is_some_and(|mut services| services.all(is_idle))
     }
 
     /// Finds a task by its DNS label, whether or not it is ready.

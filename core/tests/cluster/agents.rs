@@ -1,7 +1,7 @@
 //! Tests of user-defined agent attributes and roles. Pending instances are placed immediately, and
 //! misplaced tasks migrate one at a time.
 
-use crate::bench::{Bench, agent, app, cases};
+use crate::bench::{TestCluster, agent, app, cases};
 use bramble_core::command::{Command, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
@@ -18,7 +18,7 @@ fn agent_change(attributes: &[(&str, Option<&str>)], roles: Option<&[&str]>) -> 
     }
 }
 
-fn change(bench: &mut Bench, agent: &str, change: AgentChange) -> Vec<Event> {
+fn change(bench: &mut TestCluster, agent: &str, change: AgentChange) -> Vec<Event> {
     bench.must(Command::ChangeAgent { agent_id: AgentId::new(agent), change })
 }
 
@@ -32,7 +32,7 @@ fn on_rack(instances: u32) -> App {
     app
 }
 
-fn hosts(bench: &Bench) -> Vec<String> {
+fn hosts(bench: &TestCluster) -> Vec<String> {
     let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
     let mut hosts: Vec<String> = tasks.map(|t| t.host.clone()).collect();
     hosts.sort();
@@ -43,7 +43,7 @@ fn hosts(bench: &Bench) -> Vec<String> {
 fn settings_override_agent_attributes_and_survive_reregistration() {
     let mut node = agent("n1", 1000, 100);
     node.attributes = [("rack", "r0"), ("disk", "ssd")].map(|(k, v)| (k.into(), v.into())).into();
-    let mut bench = Bench::with(vec![node.clone()]);
+    let mut bench = TestCluster::with(vec![node.clone()]);
     let id = AgentId::new("n1");
     let events = change(
         &mut bench,
@@ -73,7 +73,7 @@ fn settings_override_agent_attributes_and_survive_reregistration() {
 
 #[test]
 fn a_pending_instance_is_placed_once_an_agent_matches() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
     bench.create(on_rack(1));
     bench.settle();
     let refusals = bench.place().refused;
@@ -94,7 +94,7 @@ fn a_pending_instance_is_placed_once_an_agent_matches() {
 
 #[test]
 fn a_misplaced_task_stops_after_its_replacement_is_ready() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
     for name in ["n1", "n2"] {
         change(&mut bench, name, agent_change(&[("rack", Some("r1"))], None));
     }
@@ -114,7 +114,7 @@ fn a_misplaced_task_stops_after_its_replacement_is_ready() {
 
 #[test]
 fn a_misplaced_task_stays_if_no_other_agent_fits() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 10)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 10)]);
     change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
     let mut single = on_rack(1);
     single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
@@ -138,7 +138,7 @@ fn a_misplaced_task_stays_if_no_other_agent_fits() {
 fn constraints_are_rechecked_when_an_agent_reports_new_attributes() {
     let mut node = agent("n1", 1000, 100);
     node.attributes = [("rack".to_string(), "r1".to_string())].into();
-    let mut bench = Bench::with(vec![node.clone(), {
+    let mut bench = TestCluster::with(vec![node.clone(), {
         let mut other = agent("n2", 1000, 100);
         other.attributes.clone_from(&node.attributes);
         other
@@ -147,7 +147,7 @@ fn constraints_are_rechecked_when_an_agent_reports_new_attributes() {
     bench.finish();
     node.attributes.clear();
     bench.must(Command::RegisterAgent { agent: node });
-    let task = |bench: &Bench, host: &str| {
+    let task = |bench: &TestCluster, host: &str| {
         let tasks = bench.state.instances.values().filter_map(|i| i.task.clone());
         tasks.filter(|t| t.host == host).map(|t| t.misplaced).collect::<Vec<_>>()
     };
@@ -198,7 +198,7 @@ proptest! {
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
         actions in prop::collection::vec(action(), 0..80),
     ) {
-        let mut bench = Bench::with(NAMES.map(|name| agent(name, 10_000, 4096)).to_vec());
+        let mut bench = TestCluster::with(NAMES.map(|name| agent(name, 10_000, 4096)).to_vec());
         change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
         let mut desired = on_rack(count);
         desired.upgrade = UpgradeStrategy { min_health_ppm: min_ppm, max_over_ppm: 0 };

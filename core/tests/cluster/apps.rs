@@ -1,19 +1,19 @@
 //! Changing apps: conflicts, locks, versions, service ports, removal.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
 
-fn one_agent() -> Bench {
-    Bench::with(vec![agent("n1", 8000, 4096)])
+fn one_agent() -> TestCluster {
+    TestCluster::with(vec![agent("n1", 8000, 4096)])
 }
 
 fn id(text: &str) -> AppId {
     AppId::new(text)
 }
 
-fn actions(bench: &Bench, deployment: &DeploymentId) -> Vec<Vec<String>> {
+fn actions(bench: &TestCluster, deployment: &DeploymentId) -> Vec<Vec<String>> {
     let action = |a: &DeploymentAction| format!("{} {}", a.kind.as_str(), a.app_id);
     let plan = &bench.state.deployments[deployment].plan;
     plan.steps.iter().map(|s| s.actions.iter().map(action).collect()).collect()
@@ -73,7 +73,7 @@ fn versions_distinguish_scaling_from_configuration_changes() {
     let mut bench = one_agent();
     bench.create(app("/a", 1));
     bench.finish();
-    let stamps = |bench: &Bench| {
+    let stamps = |bench: &TestCluster| {
         let app = &bench.stored("/a").app;
         (app.version, app.last_scaling, app.last_config_change)
     };
@@ -162,7 +162,7 @@ fn service_ports_are_allocated_stable_and_unique() {
         app
     };
     let mut bench = one_agent();
-    let ports = |bench: &Bench, name: &str| bench.stored(name).app.service_ports();
+    let ports = |bench: &TestCluster, name: &str| bench.stored(name).app.service_ports();
     bench.create(host("/a", &[0, 10_001, 0]));
     bench.create(host("/b", &[0]));
     assert_eq!(ports(&bench, "/a"), [10_000, 10_001, 10_002]);

@@ -26,7 +26,7 @@ impl IdSource for Counter {
     }
 }
 
-pub struct Bench {
+pub struct TestCluster {
     pub state: State,
     pub ids: Counter,
     pub clock: u64,
@@ -160,7 +160,7 @@ pub fn node(name: &str) -> Node {
     }
 }
 
-impl Bench {
+impl TestCluster {
     /// A cluster without agents.
     pub fn empty() -> Self {
         Self {

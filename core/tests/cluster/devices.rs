@@ -1,7 +1,7 @@
 //! Tests of apps that need devices: placement, exclusive access, and following a device to another
 //! agent.
 
-use crate::bench::{Bench, agent, app, cases};
+use crate::bench::{TestCluster, agent, app, cases};
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::deploy::{self, DrainStatus};
 use bramble_core::event::{Event, RefusedAssignment};
@@ -25,15 +25,15 @@ fn with_devices(id: &str, instances: u32, devices: &str) -> App {
     app
 }
 
-fn bench(agents: &[&str]) -> Bench {
-    Bench::with(agents.iter().map(|name| agent(name, 4000, 1024)).collect())
+fn bench(agents: &[&str]) -> TestCluster {
+    TestCluster::with(agents.iter().map(|name| agent(name, 4000, 1024)).collect())
 }
 
-fn plug(bench: &mut Bench, agent: &str, devices: Vec<OfferedDevice>) {
+fn plug(bench: &mut TestCluster, agent: &str, devices: Vec<OfferedDevice>) {
     bench.devices.insert(AgentId::new(agent), devices);
 }
 
-fn task<'a>(bench: &'a Bench, app: &str) -> Option<&'a Task> {
+fn task<'a>(bench: &'a TestCluster, app: &str) -> Option<&'a Task> {
     bench.instances(app)[0].task.as_ref()
 }
 

@@ -1,26 +1,26 @@
 //! Tests of draining: a drained agent gets no new tasks, and its tasks migrate within the bounds of
 //! their app.
 
-use crate::bench::{Bench, agent, app, cases, pod, resident};
+use crate::bench::{TestCluster, agent, app, cases, pod, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::deploy::{self, DrainStatus};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use proptest::prelude::*;
 
-fn drain(bench: &mut Bench, agent: &str) -> Vec<Event> {
+fn drain(bench: &mut TestCluster, agent: &str) -> Vec<Event> {
     bench.must(Command::Drain { agent_id: AgentId::new(agent) })
 }
 
-fn undrain(bench: &mut Bench, agent: &str) -> Vec<Event> {
+fn undrain(bench: &mut TestCluster, agent: &str) -> Vec<Event> {
     bench.must(Command::Undrain { agent_id: AgentId::new(agent) })
 }
 
-fn three() -> Bench {
-    Bench::with(["n1", "n2", "n3"].map(|name| agent(name, 1000, 160)).to_vec())
+fn three() -> TestCluster {
+    TestCluster::with(["n1", "n2", "n3"].map(|name| agent(name, 1000, 160)).to_vec())
 }
 
-fn hosts(bench: &Bench, id: &str) -> Vec<String> {
+fn hosts(bench: &TestCluster, id: &str) -> Vec<String> {
     let tasks = bench.instances(id).into_iter().filter_map(|i| i.task.as_ref());
     let mut hosts: Vec<String> = tasks.map(|t| t.host.clone()).collect();
     hosts.sort();
@@ -34,7 +34,7 @@ fn working(state: &State, id: &str) -> u32 {
 }
 
 /// The reasons why tasks are still on an agent.
-fn stays(bench: &Bench, agent: &str) -> Vec<DrainStatus> {
+fn stays(bench: &TestCluster, agent: &str) -> Vec<DrainStatus> {
     deploy::remaining_tasks(&bench.state, &AgentId::new(agent))
         .into_iter()
         .map(|left| left.status)
@@ -48,7 +48,7 @@ fn bounded(id: &str, instances: u32, min_health_ppm: u64, max_over_ppm: u64) -> 
 
 #[test]
 fn a_drained_agent_rejects_tasks_with_a_reason() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100)]);
     let id = AgentId::new("n1");
     let emitted = drain(&mut bench, "n1");
     assert_eq!(emitted, [Event::AgentDraining { agent_id: id.clone(), draining: true }]);
@@ -115,7 +115,7 @@ fn the_upgrade_strategy_limits_concurrent_migrations() {
 
 #[test]
 fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 16)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 16)]);
     let single = |id: &str| {
         let mut app = app(id, 1);
         app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
@@ -137,7 +137,7 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
     bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 16) });
     drain(&mut bench, "n1");
     bench.settle();
-    let goals = |bench: &Bench| {
+    let goals = |bench: &TestCluster| {
         let all = bench.state.instances.values();
         all.map(|i| (i.app_id.0.clone(), i.goal)).collect::<Vec<_>>()
     };
@@ -157,7 +157,7 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
 
 #[test]
 fn resident_and_unplaceable_tasks_stay() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 100)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 100)]);
     bench.create(resident("/db", 1, 5));
     bench.create(app("/web", 1));
     bench.finish();
@@ -194,7 +194,7 @@ fn constraints_fixed_ports_and_pods_move_too() {
     let moved = |definition: App, agents: &[&str]| {
         let id = definition.id.0.clone();
         let agents = agents.iter().map(|name| agent(name, 2000, 400)).collect();
-        let mut bench = Bench::with(agents);
+        let mut bench = TestCluster::with(agents);
         bench.create(definition);
         bench.finish();
         let from = hosts(&bench, &id)[0].clone();
@@ -212,7 +212,7 @@ fn constraints_fixed_ports_and_pods_move_too() {
     assert_eq!(moved(fixed.clone(), &["n1", "n2", "n3"]), 2);
     assert_eq!(moved(pod("/p", 2, "sleep 1000", true), &["n1", "n2"]), 2);
     // A task stays if its fixed port is taken on all other agents.
-    let mut bench = Bench::with(vec![agent("n1", 2000, 400), agent("n2", 2000, 400)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 2000, 400), agent("n2", 2000, 400)]);
     bench.create(fixed);
     bench.finish();
     drain(&mut bench, "n1");
@@ -285,7 +285,7 @@ fn both_versions_of_a_cancelled_deployment_migrate() {
     }
     bench.must(Command::CancelDeployment { id: deployment });
     bench.finish();
-    let current = |bench: &Bench| {
+    let current = |bench: &TestCluster| {
         let all = bench.instances("/a");
         (all.len(), all.iter().filter(|i| bench.state.is_current(i)).count())
     };
@@ -397,7 +397,7 @@ proptest! {
         single in any::<bool>(),
         actions in prop::collection::vec(action(), 0..80),
     ) {
-        let mut bench = Bench::with(NAMES.map(|name| agent(name, 1200, 4096)).to_vec());
+        let mut bench = TestCluster::with(NAMES.map(|name| agent(name, 1200, 4096)).to_vec());
         let mut only = app("/s", 1);
         only.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
         bench.create(bounded("/a", count, min_ppm, over_ppm));

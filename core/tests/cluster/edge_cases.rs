@@ -1,7 +1,7 @@
 //! Edge cases of deployments, each from a row of Marathon's contract (section 8); and constraints,
 //! which hold for every task of a configuration at every moment of a change.
 
-use crate::bench::{Bench, agent, app, cases, health_check};
+use crate::bench::{TestCluster, agent, app, cases, health_check};
 use crate::scheduling::holds;
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::event::Event;
@@ -14,8 +14,8 @@ fn version(id: &str, instances: u32, cmd: &str) -> App {
     App { cmd: Some(cmd.into()), ..app(id, instances) }
 }
 
-fn running(apps: &[App]) -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+fn running(apps: &[App]) -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
     let create = apps.iter().cloned().map(AppChange::Create).collect();
     bench.change(create, false).expect("creates");
     bench.finish();
@@ -41,7 +41,7 @@ fn unhealthy_tasks_go_first() {
 
 #[test]
 fn a_hundred_deployments_run_at_once() {
-    let mut bench = Bench::empty();
+    let mut bench = TestCluster::empty();
     let deployments: Vec<DeploymentId> =
         (0..DEPLOYMENTS_MAX).map(|n| bench.create(app(&format!("/a{n}"), 1))).collect();
     let one_more = AppChange::Create(app("/more", 1));
@@ -108,7 +108,7 @@ fn force_cancels_and_restores_nothing() {
 
 #[test]
 fn a_task_that_does_not_start_is_replaced() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     bench.create(app("/a", 1));
     bench.settle();
     bench.place();
@@ -160,7 +160,7 @@ fn rule() -> impl proptest::strategy::Strategy<Value = Constraint> {
 }
 
 /// Check every placement against the existing tasks of its own configuration.
-fn place(bench: &mut Bench) {
+fn place(bench: &mut TestCluster) {
     let before = bench.state.clone();
     let decisions = bench.place().decisions;
     let mut placed: Vec<(Time, u64, TaskPlace)> = Vec::new();
@@ -211,7 +211,7 @@ proptest! {
             agent
         };
         let mut bench =
-            Bench::with(vec![racked("n1", "r1"), racked("n2", "r1"), racked("n3", "r2")]);
+            TestCluster::with(vec![racked("n1", "r1"), racked("n2", "r1"), racked("n3", "r2")]);
         let mut v1 = version("/a", counts.0, "one");
         v1.constraints = rules;
         bench.create(v1.clone());

@@ -1,14 +1,14 @@
 //! Groups: changes, dependencies, history.
 
-use crate::bench::{Bench, agent, app, cases};
+use crate::bench::{TestCluster, agent, app, cases};
 use bramble_core::command::{AppChange, Command, GroupChange, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
 use bramble_core::state_machine::preview;
 use proptest::prelude::*;
 
-fn bench() -> Bench {
-    Bench::with(vec![agent("n1", 8000, 4096)])
+fn bench() -> TestCluster {
+    TestCluster::with(vec![agent("n1", 8000, 4096)])
 }
 
 fn gid(text: &str) -> GroupId {
@@ -28,7 +28,7 @@ fn create(id: &str) -> GroupChange {
 }
 
 fn change(
-    bench: &mut Bench,
+    bench: &mut TestCluster,
     groups: Vec<GroupChange>,
     apps: Vec<AppChange>,
 ) -> Result<Vec<Event>, Rejection> {
@@ -39,7 +39,7 @@ fn change(
     bench.apply(Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces })
 }
 
-fn groups(bench: &Bench) -> String {
+fn groups(bench: &TestCluster) -> String {
     let names: Vec<&str> = bench.state.groups.keys().map(GroupId::as_str).collect();
     names.join(" ")
 }
@@ -66,7 +66,7 @@ fn parent_groups_are_created_implicitly_and_outlive_their_apps() {
     change(&mut bench, vec![put("/g/h", &["/a"])], vec![]).expect("put");
     let conflict = Rejection::PathTaken(AppId::new("/g"), AppId::new("/g/h"));
     assert_eq!(bench.change(vec![new("/g")], false), Err(conflict));
-    // Paths that only have the same beginning do not conflict.
+    // Paths that only share a string prefix do not conflict.
     change(&mut bench, vec![put("/k-l", &["/a"])], vec![]).expect("put");
     bench.create(app("/k", 1));
 }
@@ -152,7 +152,7 @@ fn a_rolled_back_deployment_ends_and_locks_nothing() {
     change(&mut bench, vec![create("/g")], vec![new("/g/a")]).expect("created");
     let first = bench.state.deployments.keys().next().expect("under way").clone();
     let other = bench.create(app("/x", 1));
-    let back = |groups: Vec<GroupChange>, apps: Vec<AppChange>, n: u8| Command::ChangeGroup {
+    let rollback = |groups: Vec<GroupChange>, apps: Vec<AppChange>, n: u8| Command::ChangeGroup {
         deployment_id: DeploymentId::new(format!("back{n}")),
         group: GroupId::root(),
         groups,
@@ -160,13 +160,13 @@ fn a_rolled_back_deployment_ends_and_locks_nothing() {
         force: false,
         replaces: Some(first.clone()),
     };
-    let too_much = back(vec![], vec![AppChange::Remove(AppId::new("/x"))], 1);
-    assert_eq!(bench.apply(too_much), Err(Rejection::Locked(vec![other])));
+    let touches_locked_app = rollback(vec![], vec![AppChange::Remove(AppId::new("/x"))], 1);
+    assert_eq!(bench.apply(touches_locked_app), Err(Rejection::Locked(vec![other])));
     assert!(bench.state.deployments.contains_key(&first));
-    bench.must(back(vec![GroupChange::Remove(gid("/g"))], vec![], 2));
+    bench.must(rollback(vec![GroupChange::Remove(gid("/g"))], vec![], 2));
     assert!(!bench.state.deployments.contains_key(&first));
-    // It does not matter that this deployment has ended already, nor that nothing changes.
-    bench.must(back(vec![], vec![], 3));
+    // A rollback succeeds even if the replaced deployment has finished and nothing changes.
+    bench.must(rollback(vec![], vec![], 3));
     bench.finish();
     assert_eq!(groups(&bench), "/");
     assert!(bench.state.apps.keys().map(AppId::as_str).eq(["/x"]));
@@ -192,7 +192,7 @@ fn dependencies_of_groups_order_the_steps() {
 }
 
 #[test]
-fn roles_are_switched_without_a_deployment() {
+fn enforce_role_is_set_without_a_deployment() {
     let mut bench = bench();
     bench.create(app("/g/a", 1));
     bench.finish();
@@ -300,8 +300,8 @@ proptest! {
             prop_assert!(!bramble_core::deploy::is_cyclic(&root));
             for id in root.apps.keys() {
                 prop_assert!(!root.groups.contains_key(&gid(id.as_str())), "{} twice", id);
-                for around in GroupId::ancestors(id.as_str()) {
-                    prop_assert!(bench.state.groups.contains_key(&gid(around)), "{}", around);
+                for ancestor in GroupId::ancestors(id.as_str()) {
+                    prop_assert!(bench.state.groups.contains_key(&gid(ancestor)), "{}", ancestor);
                 }
             }
             for id in root.groups.keys() {
@@ -324,7 +324,7 @@ proptest! {
 
 #[test]
 fn a_long_chain_without_instances_takes_few_steps() {
-    let mut bench = crate::bench::Bench::with(Vec::new());
+    let mut bench = crate::bench::TestCluster::with(Vec::new());
     let link = |n: u32| {
         let mut app = crate::bench::app(&format!("/chain/a{n}"), 0);
         app.dependencies.extend(n.checked_sub(1).map(|before| AppId(format!("/chain/a{before}"))));

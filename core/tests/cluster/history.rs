@@ -1,6 +1,6 @@
 //! Property tests: the state stays valid after any sequence of commands.
 
-use crate::bench::{Bench, agent, app, cases, resident};
+use crate::bench::{TestCluster, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::model::*;
 use bramble_core::state_machine::apply;
@@ -182,7 +182,7 @@ fn nth<T: Clone>(items: impl Iterator<Item = T>, n: usize) -> Option<T> {
 }
 
 /// The commands of a step.
-fn commands(bench: &mut Bench, step: &Step) -> Vec<Command> {
+fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
     let id = |n: usize| AppId::new(APPS[n]);
     let state = &bench.state;
     let instance =
@@ -449,12 +449,12 @@ fn bytes(state: &State) -> Vec<u8> {
     serde_cbor::to_vec(state).expect("encodes")
 }
 
-fn start() -> Bench {
+fn start() -> TestCluster {
     let with_disk = |agent: Agent| Agent {
         total: Resources { disk_bytes: 24 * BYTES_PER_MIB, ..agent.total },
         ..agent
     };
-    Bench::with([agent("n1", 2000, 1024), agent("n2", 1500, 700)].map(with_disk).to_vec())
+    TestCluster::with([agent("n1", 2000, 1024), agent("n2", 1500, 700)].map(with_disk).to_vec())
 }
 
 proptest! {
@@ -519,7 +519,7 @@ proptest! {
 
 /// Runs all loops until no command is proposed. An app whose fixed ports are in use stays pending
 /// and keeps its deployment, which also counts as converged.
-fn converge(bench: &mut Bench) -> Result<(), TestCaseError> {
+fn converge(bench: &mut TestCluster) -> Result<(), TestCaseError> {
     for _ in 0..60 {
         bench.settle();
         bench.place();

@@ -1,18 +1,18 @@
 //! Instances and tasks: assignment, statuses, backoff, keeping the count.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 
-fn deployed(definition: App) -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+fn deployed(definition: App) -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     bench.create(definition);
     bench.settle();
     bench
 }
 
-fn only(bench: &Bench, id: &str) -> Instance {
+fn only(bench: &TestCluster, id: &str) -> Instance {
     let instances = bench.instances(id);
     assert_eq!(instances.len(), 1, "one instance of {id}");
     instances[0].clone()
@@ -27,7 +27,7 @@ fn refusal(events: &[Event]) -> Option<RefusedAssignment> {
 
 #[test]
 fn agents_must_be_admitted_and_known() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let stranger = agent("n2", 1000, 1024);
     assert_eq!(
         bench.apply(Command::RegisterAgent { agent: stranger }),
@@ -47,7 +47,7 @@ fn agents_must_be_admitted_and_known() {
 
 #[test]
 fn a_cluster_is_bootstrapped_once() {
-    let mut bench = Bench::empty();
+    let mut bench = TestCluster::empty();
     let rotate = Command::RotateToken { join_secret_sha256: "new".into(), sealed: None };
     assert_eq!(bench.apply(rotate.clone()), Err(Rejection::NotBootstrapped));
     let bootstrap_node = Node {
@@ -258,7 +258,7 @@ fn an_outdated_task_that_ends_is_not_launched_again() {
 
 #[test]
 fn before_its_step_an_outdated_task_is_launched_again() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     bench.create(app("/db", 1));
     bench.finish();
     let mut web = app("/web", 1);
@@ -351,7 +351,7 @@ fn counts_follow_tasks() {
 
 #[test]
 fn a_huge_count_is_approached_in_bounded_batches() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     bench.create(app("/a", u32::MAX));
     for pass in 1..=3u32 {
         let commands = bench.deployer();
@@ -365,7 +365,7 @@ fn a_huge_count_is_approached_in_bounded_batches() {
 
 #[test]
 fn an_agent_with_overcommitted_disk_accepts_tasks_that_need_no_disk() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let mut large = app("/large", 1);
     large.resources.disk_bytes = 1 << 39;
     bench.create(large);

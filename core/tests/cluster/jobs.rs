@@ -1,6 +1,6 @@
 //! Tests of jobs: scheduling, run outcomes and dependencies.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::alerts::{AlertKind, AlertSubject, active_alerts};
 use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
@@ -25,17 +25,17 @@ fn hourly(job: &str) -> Job {
     Job::new(name(job), Trigger::Schedule(read), app("/x", 1))
 }
 
-fn cluster() -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 4000, 4000), agent("n2", 4000, 4000)]);
+fn cluster() -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 4000, 4000), agent("n2", 4000, 4000)]);
     bench.clock = 10 * HOUR;
     bench
 }
 
-fn put(bench: &mut Bench, job: Job) -> Result<(), Rejection> {
+fn put(bench: &mut TestCluster, job: Job) -> Result<(), Rejection> {
     put_times(bench, job, None)
 }
 
-fn put_times(bench: &mut Bench, job: Job, left: Option<u32>) -> Result<(), Rejection> {
+fn put_times(bench: &mut TestCluster, job: Job, left: Option<u32>) -> Result<(), Rejection> {
     let next = match &job.trigger {
         Trigger::Schedule(schedule) => schedule.next_after(Time(bench.clock)),
         _ => None,
@@ -51,7 +51,7 @@ fn due(state: &State, clock: u64) -> jobs::JobPass {
 
 /// Runs the leader's job loop until it is idle, and returns the number of passes that proposed
 /// commands.
-fn run_job_loop(bench: &mut Bench) -> usize {
+fn run_job_loop(bench: &mut TestCluster) -> usize {
     let mut rounds = 0;
     loop {
         let pass = due(&bench.state, bench.clock);
@@ -64,7 +64,7 @@ fn run_job_loop(bench: &mut Bench) -> usize {
     }
 }
 
-fn end_all(bench: &mut Bench, state: TaskState) {
+fn end_all(bench: &mut TestCluster, state: TaskState) {
     bench.place();
     let ids: Vec<InstanceId> = bench.state.instances.keys().cloned().collect();
     for id in ids {
@@ -75,15 +75,15 @@ fn end_all(bench: &mut Bench, state: TaskState) {
     }
 }
 
-fn counts(bench: &Bench, job: &str) -> RunCounts {
+fn counts(bench: &TestCluster, job: &str) -> RunCounts {
     bench.state.jobs[&name(job)].counts
 }
 
-fn outcomes(bench: &Bench, job: &str) -> Vec<Outcome> {
+fn outcomes(bench: &TestCluster, job: &str) -> Vec<Outcome> {
     bench.state.jobs[&name(job)].runs.iter().map(|run| run.outcome).collect()
 }
 
-fn active(bench: &Bench, job: &str) -> usize {
+fn active(bench: &TestCluster, job: &str) -> usize {
     bench.state.runs_of(&name(job)).len()
 }
 
@@ -214,7 +214,7 @@ fn a_job_that_allows_one_run_lets_one_more_wait() {
         run_job_loop(&mut bench);
         bench.place();
     }
-    let placed = |bench: &Bench, job| {
+    let placed = |bench: &TestCluster, job| {
         let runs = bench.state.runs_of(&name(job));
         (runs.len(), runs.iter().filter(|run| run.task.is_some()).count())
     };
@@ -232,7 +232,7 @@ fn jobs_start_after_the_last_of_their_parents() {
     }
     let child = |job: &str, of: &[&str]| Job { trigger: parents(of), ..hourly(job) };
     put(&mut bench, child("c", &["a", "b"])).expect("it is made");
-    let run = |bench: &mut Bench, job, state| {
+    let run = |bench: &mut TestCluster, job, state| {
         bench.must(Command::RunJob { name: name(job), app: None });
         end_all(bench, state);
     };
@@ -395,7 +395,7 @@ fn each_request_gets_its_own_run() {
 #[test]
 fn resubmitting_an_unchanged_job_does_not_repeat_a_run() {
     let mut bench = cluster();
-    let again = |bench: &mut Bench| {
+    let again = |bench: &mut TestCluster| {
         let job = Box::new(hourly("a"));
         // A master that has not seen the last start yet computes this time.
         let next = Some(Time(bench.clock));
@@ -483,7 +483,7 @@ proptest! {
 }
 
 /// End the running task of one job.
-fn end(bench: &mut Bench, job: &str, state: TaskState) {
+fn end(bench: &mut TestCluster, job: &str, state: TaskState) {
     bench.place();
     let started = bench.state.runs_of(&name(job)).into_iter().find(|run| run.task.is_some());
     let id = started.expect("it runs").id.clone();
@@ -491,7 +491,7 @@ fn end(bench: &mut Bench, job: &str, state: TaskState) {
     bench.report(&id, state, None);
 }
 
-fn next_hour(bench: &mut Bench) {
+fn next_hour(bench: &mut TestCluster) {
     bench.clock += HOUR;
     run_job_loop(bench);
     bench.place();

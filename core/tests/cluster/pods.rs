@@ -1,19 +1,19 @@
 //! Tests of pods, which are scheduled, deployed and reconciled like apps but have a status for each
 //! container.
 
-use crate::bench::{Bench, agent, app, pod};
+use crate::bench::{TestCluster, agent, app, pod};
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
 use bramble_core::taskenv;
 
-fn report(bench: &mut Bench, id: &InstanceId, states: [TaskState; 2]) -> Vec<Event> {
+fn report(bench: &mut TestCluster, id: &InstanceId, states: [TaskState; 2]) -> Vec<Event> {
     report_of(bench, id, 0, states)
 }
 
 /// Report a pod that its agent has restarted `restarts` times by itself.
 fn report_of(
-    bench: &mut Bench,
+    bench: &mut TestCluster,
     id: &InstanceId,
     restarts: u32,
     states: [TaskState; 2],
@@ -48,12 +48,12 @@ fn report_of(
 #[test]
 fn containers_have_states_of_their_own() {
     use TaskState::{Finished, Running, Staging, Starting};
-    let mut bench = Bench::with(vec![agent("n1", 4000, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 4000, 4096)]);
     bench.create(pod("/p", 1, "sleep 1", false));
     bench.settle();
     bench.place();
     let id = bench.instances("/p")[0].id.clone();
-    let container_states = |bench: &Bench| -> Vec<(TaskState, u64)> {
+    let container_states = |bench: &TestCluster| -> Vec<(TaskState, u64)> {
         let task = bench.state.instances[&id].task.as_ref().expect("it has a task");
         task.containers.iter().map(|c| (c.status.state, c.since.0)).collect()
     };
@@ -89,7 +89,7 @@ fn containers_have_states_of_their_own() {
 
 #[test]
 fn a_pod_uses_the_sum_of_its_containers_resources() {
-    let mut bench = Bench::with(vec![agent("n1", 500, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 500, 4096)]);
     // Two containers of a tenth of a core each: two pods fit, a third has no room.
     bench.create(pod("/p", 3, "sleep 1", false));
     bench.settle();
@@ -104,7 +104,7 @@ fn a_pod_uses_the_sum_of_its_containers_resources() {
 
 #[test]
 fn an_id_cannot_switch_between_app_and_pod() {
-    let mut bench = Bench::with(vec![agent("n1", 4000, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 4000, 4096)]);
     bench.create(app("/a", 0));
     bench.create(pod("/p", 0, "sleep 1", false));
     let (a, p) = (AppId::new("/a"), AppId::new("/p"));
@@ -123,7 +123,7 @@ fn an_id_cannot_switch_between_app_and_pod() {
 
 #[test]
 fn deployment_actions_mark_pods() {
-    let mut bench = Bench::with(vec![agent("n1", 4000, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 4000, 4096)]);
     let id = bench.change(
         vec![AppChange::Create(pod("/p", 1, "a", false)), AppChange::Create(app("/a", 1))],
         false,

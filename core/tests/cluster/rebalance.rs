@@ -1,7 +1,7 @@
 //! Tests of rebalancing after an agent arrives. Tasks migrate gradually, only for a clear
 //! improvement, and only for a limited time.
 
-use crate::bench::{Bench, agent, app, cases, resident};
+use crate::bench::{TestCluster, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{
     self, REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 /// Returns a cluster whose last agent was unreachable while `apps` started and has just
 /// reconnected.
-fn returned(names: &[&str], apps: &[App]) -> Bench {
-    let mut bench = Bench::with(names.iter().map(|name| agent(name, 1000, 1000)).collect());
+fn returned(names: &[&str], apps: &[App]) -> TestCluster {
+    let mut bench = TestCluster::with(names.iter().map(|name| agent(name, 1000, 1000)).collect());
     let last = AgentId::new(*names.last().expect("a name"));
     bench.must(Command::SetReachable { agent_id: last.clone(), reachable: false });
     for app in apps {
@@ -27,7 +27,7 @@ fn returned(names: &[&str], apps: &[App]) -> Bench {
     bench
 }
 
-fn proposed_move(bench: &Bench) -> Option<Command> {
+fn proposed_move(bench: &TestCluster) -> Option<Command> {
     deploy::rebalance(&bench.state, Time(bench.clock))
 }
 
@@ -37,7 +37,7 @@ fn moving(state: &State) -> Vec<&AppId> {
 }
 
 /// Advance the clock by `seconds`, one second at a time.
-fn run(bench: &mut Bench, seconds: u64) {
+fn run(bench: &mut TestCluster, seconds: u64) {
     for _ in 0..seconds {
         bench.settle_with(|before, command, _| {
             if let Command::Decommission { ids } = command {
@@ -60,7 +60,7 @@ fn run(bench: &mut Bench, seconds: u64) {
     }
 }
 
-fn per_host(bench: &Bench, id: &str) -> BTreeMap<String, u32> {
+fn per_host(bench: &TestCluster, id: &str) -> BTreeMap<String, u32> {
     let mut hosts = BTreeMap::new();
     for task in bench.instances(id).into_iter().filter_map(|i| i.task.as_ref()) {
         *hosts.entry(task.host.clone()).or_default() += 1;
@@ -68,7 +68,7 @@ fn per_host(bench: &Bench, id: &str) -> BTreeMap<String, u32> {
     hosts
 }
 
-fn total(bench: &Bench, host: &str) -> usize {
+fn total(bench: &TestCluster, host: &str) -> usize {
     bench.state.tasks_on(&AgentId::new(host)).count()
 }
 
@@ -200,7 +200,7 @@ proptest! {
         let names: Vec<String> = (0..sizes.len()).map(|n| format!("n{n}")).collect();
         let agents = names.iter().zip(&sizes);
         let agents: Vec<Agent> = agents.map(|(n, (cpus, mem))| agent(n, *cpus, *mem)).collect();
-        let mut bench = Bench::with(agents);
+        let mut bench = TestCluster::with(agents);
         let unreachable: Vec<AgentId> = names.iter().skip(1).take(unreachable).map(AgentId::new).collect();
         for id in &unreachable {
             bench.must(Command::SetReachable { agent_id: id.clone(), reachable: false });

@@ -1,37 +1,37 @@
 //! Tests of instances with persistent volumes. They return to the agent that holds their data, and
 //! the data is released only on request.
 
-use crate::bench::{Bench, agent, app, node, resident};
+use crate::bench::{TestCluster, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use bramble_core::scheduler::Reason;
 use std::collections::BTreeSet;
 
-fn two_agents() -> Bench {
-    Bench::with(vec![agent("n1", 1000, 1024), agent("n2", 1000, 1024)])
+fn two_agents() -> TestCluster {
+    TestCluster::with(vec![agent("n1", 1000, 1024), agent("n2", 1000, 1024)])
 }
 
-fn volumes(bench: &Bench) -> BTreeSet<VolumeId> {
+fn volumes(bench: &TestCluster) -> BTreeSet<VolumeId> {
     let reservations = bench.instances("/db").into_iter().filter_map(|i| i.reservation.clone());
     reservations.flat_map(|r| r.volumes).map(|v| v.id).collect()
 }
 
-fn released(bench: &Bench) -> BTreeSet<VolumeId> {
+fn released(bench: &TestCluster) -> BTreeSet<VolumeId> {
     bench.state.released_volumes.values().flat_map(|v| v.keys().cloned()).collect()
 }
 
 /// Returns the retained volumes of removed apps.
-fn retained(bench: &Bench) -> BTreeSet<VolumeId> {
+fn retained(bench: &TestCluster) -> BTreeSet<VolumeId> {
     let volumes = bench.state.retained_data.values().flat_map(|data| &data.reservation.volumes);
     volumes.map(|volume| volume.id.clone()).collect()
 }
 
-fn remove(bench: &mut Bench) {
+fn remove(bench: &mut TestCluster) {
     bench.change(vec![AppChange::Remove(AppId::new("/db"))], false).expect("removes");
 }
 
-fn ids(bench: &Bench) -> Vec<InstanceId> {
+fn ids(bench: &TestCluster) -> Vec<InstanceId> {
     bench.instances("/db").iter().map(|i| i.id.clone()).collect()
 }
 
@@ -104,7 +104,7 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     assert_eq!((fresh.len(), fresh.is_disjoint(&before)), (1, true));
 
     // Released volumes use disk space until they are deleted.
-    let used = |bench: &Bench| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
+    let used = |bench: &TestCluster| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
     assert_eq!(used(&bench), 30 * BYTES_PER_MIB);
     for (agent_id, volumes) in bench.state.released_volumes.clone() {
         bench.must(Command::ForgetVolumes { agent_id, ids: volumes.into_keys().collect() });
@@ -125,7 +125,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
     bench.create(resident("/db", 2, 10));
     bench.finish();
     let old = volumes(&bench);
-    let tasks = |bench: &Bench| -> BTreeSet<TaskId> {
+    let tasks = |bench: &TestCluster| -> BTreeSet<TaskId> {
         bench
             .instances("/db")
             .iter()
@@ -155,7 +155,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
 
     remove(&mut bench);
     bench.finish();
-    let since = |bench: &Bench| {
+    let since = |bench: &TestCluster| {
         bench.state.retained_data.values().map(|data| data.since.0).collect::<Vec<_>>()
     };
     bench.clock = since(&bench).into_iter().min().expect("there is some") + DATA_RETENTION_MS - 1;
@@ -201,7 +201,7 @@ fn wiping_a_removed_app_releases_its_data() {
 fn retained_data_is_limited_to_a_share_of_the_disk() {
     let mut small = agent("n1", 1000, 1024);
     small.total.disk_bytes = 100 * BYTES_PER_MIB;
-    let mut bench = Bench::with(vec![small]);
+    let mut bench = TestCluster::with(vec![small]);
     let mut latest = BTreeSet::new();
     for (size, left) in [(10, 1), (15, 2), (10, 2), (60, 1)] {
         bench.create(resident("/db", 1, size));
@@ -224,7 +224,7 @@ fn retained_data_is_limited_to_a_share_of_the_disk() {
 
 #[test]
 fn masters_of_two_versions_agree_on_what_is_removed() {
-    let mut bench = Bench::empty();
+    let mut bench = TestCluster::empty();
     bench.must(Command::AdmitNode { node: node("n1") });
     bench.must(Command::RegisterAgent { agent: agent("n1", 1000, 1024) });
     bench.create(resident("/db", 1, 10));
@@ -268,7 +268,7 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
 fn volumes_reserve_disk_while_no_task_runs() {
     let mut small = agent("n1", 1000, 1024);
     small.total.disk_bytes = 25 * BYTES_PER_MIB;
-    let mut bench = Bench::with(vec![small]);
+    let mut bench = TestCluster::with(vec![small]);
     bench.create(resident("/db", 3, 10));
     bench.settle();
     let refusals = bench.place().refused;
@@ -300,7 +300,7 @@ fn a_volume_is_released_by_name_unless_a_task_uses_it() {
     let unknown = Err(Rejection::AgentUnknown(AgentId::new("n9")));
     assert_eq!(give_up("n9", &stray), unknown);
     assert_eq!(give_up("n1", &stray), Ok(vec![]));
-    let of = |bench: &Bench, goal: Goal| {
+    let of = |bench: &TestCluster, goal: Goal| {
         let instance = bench.instances("/db").into_iter().find(|i| i.goal == goal).cloned();
         instance.and_then(|i| i.reservation).expect("one of each").volumes[0].id.clone()
     };
@@ -318,7 +318,7 @@ fn a_volume_is_released_by_name_unless_a_task_uses_it() {
 #[test]
 fn a_canary_that_also_scales_down_a_resident_app_converges() {
     // No instance was placed, so stopped instances leave no volumes for the canary to reuse.
-    let mut bench = Bench::with(vec![]);
+    let mut bench = TestCluster::with(vec![]);
     let id = bench.create(resident("/a", 4, 10));
     bench.must(Command::CancelDeployment { id });
     bench.settle();

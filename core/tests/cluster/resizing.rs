@@ -1,7 +1,7 @@
 //! Tests of resource-only changes: running tasks are resized in place if possible, and replaced
 //! otherwise.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
 use bramble_core::taskenv;
@@ -14,25 +14,25 @@ fn sized(instances: u32, mem_mib: u64) -> App {
     app
 }
 
-fn started(app: App, agents: Vec<Agent>) -> Bench {
-    let mut bench = Bench::with(agents);
+fn started(app: App, agents: Vec<Agent>) -> TestCluster {
+    let mut bench = TestCluster::with(agents);
     bench.create(app);
     bench.finish();
     bench.clock += 1000;
     bench
 }
 
-fn ids(bench: &Bench) -> Vec<String> {
+fn ids(bench: &TestCluster) -> Vec<String> {
     let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
     tasks.map(|t| t.id.0.clone()).collect()
 }
 
-fn used_mib(bench: &Bench, agent: &str) -> u64 {
+fn used_mib(bench: &TestCluster, agent: &str) -> u64 {
     bench.state.used_on(&AgentId::new(agent)).resources.mem_bytes / MIB
 }
 
 /// Reports the result of every pending resize. `refusal` is the reason for a failure.
-fn report_resizes(bench: &mut Bench, refusal: Option<&str>) {
+fn report_resizes(bench: &mut TestCluster, refusal: Option<&str>) {
     let instances: Vec<Instance> = bench.state.instances.values().cloned().collect();
     for instance in instances {
         let Some(task) = instance.task.as_ref().filter(|t| t.resizing().is_some()) else {
@@ -128,7 +128,7 @@ fn only_the_task_that_no_longer_fits_moves() {
     }];
     let mut bench = started(app.clone(), agents);
     let before = ids(&bench);
-    let on = |bench: &Bench, host: &str| {
+    let on = |bench: &TestCluster, host: &str| {
         let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
         let id = tasks.filter(|t| t.host == host).map(|t| t.id.0.clone());
         id.collect::<Vec<_>>()
@@ -142,7 +142,7 @@ fn only_the_task_that_no_longer_fits_moves() {
     assert_eq!(ids(&bench), before, "both fit as they are");
     app.resources.mem_bytes = 50 * MIB - 1;
     app.resources.cpus_milli = 500;
-    let verdicts = |bench: &Bench| bench.state.resizable(&AppId::new("/a"));
+    let verdicts = |bench: &TestCluster| bench.state.resizable(&AppId::new("/a"));
     bench.must(Command::RegisterAgent { agent: agent("n1", 400, 50) });
     bench.update(app);
     let found: Vec<_> = verdicts(&bench).into_iter().map(|(_, verdict)| verdict).collect();

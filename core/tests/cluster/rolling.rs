@@ -1,6 +1,6 @@
 //! Property tests of rolling updates with tasks that start, fail and stop at random.
 
-use crate::bench::{Bench, agent, app, cases, health_check, pod, resident};
+use crate::bench::{TestCluster, agent, app, cases, health_check, pod, resident};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
 use proptest::prelude::*;
@@ -202,7 +202,7 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
     }
 }
 
-fn nth(bench: &Bench, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Option<Instance> {
+fn nth(bench: &TestCluster, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Option<Instance> {
     let fitting: Vec<&Instance> = bench
         .state
         .instances
@@ -212,7 +212,7 @@ fn nth(bench: &Bench, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Opti
     (!fitting.is_empty()).then(|| fitting[n % fitting.len()].clone())
 }
 
-fn perform(bench: &mut Bench, change: &Change, step: &Action) {
+fn perform(bench: &mut TestCluster, change: &Change, step: &Action) {
     bench.clock += 100;
     match step {
         Action::Deploy => {
@@ -274,7 +274,7 @@ proptest! {
         change in change(),
         actions in prop::collection::vec(action(), 0..120),
     ) {
-        let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
         bench.create(change.app(change.before, "sleep 1"));
         bench.finish();
         let app = change.app(change.after, "sleep 20");
@@ -315,7 +315,7 @@ proptest! {
     ) {
         let staged = labels.iter().any(|(label, _)| *label == LABEL_BLUE_GREEN);
         let change = Change { resident: change.resident && !staged, labels, ..change };
-        let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
         bench.create(change.app_with_rollout(change.before, "sleep 1"));
         bench.finish();
         bench.update(change.app_with_rollout(change.after, "sleep 20"));
@@ -352,7 +352,7 @@ proptest! {
             vertical: false,
             pod: false,
         };
-        let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
         bench.create(change.app(instances, "sleep 1"));
         bench.finish();
         for (at, step) in actions.iter().enumerate() {
@@ -384,7 +384,7 @@ proptest! {
             vertical: false,
             pod: false,
         };
-        let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
         bench.create(change.app(2, "sleep 1"));
         let mut actions = actions.iter();
         let mut last = 2;
@@ -436,7 +436,7 @@ fn the_first_moves_of_a_restart() {
             vertical: false,
             pod: false,
         };
-        let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
         bench.create(change.app(n, "sleep 1"));
         bench.finish();
         bench.update(change.app(n, "sleep 2"));
@@ -458,7 +458,7 @@ fn scaling_down_keeps_tasks_that_are_being_resized() {
         app.kill_selection = KillSelection::OldestFirst;
         app
     };
-    let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
     bench.create(sized(3, 16));
     bench.finish();
     bench.update(sized(4, 17));

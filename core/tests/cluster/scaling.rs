@@ -1,24 +1,24 @@
 //! Tests of autoscaling and its audit records.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::{Command, Rejection};
 use bramble_core::model::*;
 use bramble_core::scaling::{has_manual_override, was_autoscaled};
 
-fn scale(bench: &mut Bench, version: Time, instances: u32) -> Result<(), Rejection> {
+fn scale(bench: &mut TestCluster, version: Time, instances: u32) -> Result<(), Rejection> {
     let deployment_id = DeploymentId::new(format!("scale-{}", bench.entries.len()));
     let (app_id, reason) = (AppId::new("/a"), "a reason".to_string());
     bench.apply(Command::Scale { deployment_id, app_id, version, instances, reason })?;
     Ok(())
 }
 
-fn present(bench: &Bench) -> (Time, u32) {
+fn present(bench: &TestCluster) -> (Time, u32) {
     let app = &bench.stored("/a").app;
     (app.version, app.instances)
 }
 
-fn started() -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 4000, 4000)]);
+fn started() -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 4000, 4000)]);
     bench.create(app("/a", 1));
     bench.finish();
     bench.clock += 1000;
@@ -56,7 +56,7 @@ fn only_the_observed_version_is_scaled() {
 #[test]
 fn a_manual_count_overrides_autoscaling_for_a_while() {
     let mut bench = started();
-    let is_overridden = |bench: &Bench, after_ms| {
+    let is_overridden = |bench: &TestCluster, after_ms| {
         let record = bench.stored("/a");
         has_manual_override(record, record.app.version.plus_ms(after_ms))
     };
@@ -95,7 +95,7 @@ fn frequent_autoscaling_does_not_evict_configurations() {
 #[test]
 fn changing_autoscale_labels_does_not_restart_tasks() {
     let mut bench = started();
-    let task = |bench: &Bench| bench.instances("/a")[0].task.as_ref().map(|task| task.id.clone());
+    let task = |bench: &TestCluster| bench.instances("/a")[0].task.as_ref().map(|task| task.id.clone());
     let before = task(&bench);
     let mut other = app("/a", 1);
     other.labels.insert("BRAMBLE_AUTOSCALE_IDLE".into(), "5m".into());
@@ -111,7 +111,7 @@ fn changing_autoscale_labels_does_not_restart_tasks() {
 #[test]
 fn an_app_stays_scaled_to_zero_until_a_request_or_a_user_intervenes() {
     let mut bench = started();
-    let sleeps = |bench: &Bench| bench.stored("/a").scaled_to_zero;
+    let sleeps = |bench: &TestCluster| bench.stored("/a").scaled_to_zero;
     let (version, _) = present(&bench);
     scale(&mut bench, version, 0).expect("nobody is in the way");
     bench.finish();
@@ -132,7 +132,7 @@ fn an_app_stays_scaled_to_zero_until_a_request_or_a_user_intervenes() {
 }
 
 /// Returns an app that has scaled to zero, and its definition with another command.
-fn scaled_to_zero() -> (Bench, App) {
+fn scaled_to_zero() -> (TestCluster, App) {
     let mut bench = started();
     let mut idle = app("/a", 1);
     for (name, value) in [("IDLE", "5s"), ("MAX", "5"), ("RPS", "10")] {
@@ -157,7 +157,7 @@ fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
         bench.place();
         bench.obey();
     }
-    let commands = |bench: &Bench| {
+    let commands = |bench: &TestCluster| {
         let of = |instance: &Instance| {
             bench.stored("/a").at_version(instance.version).unwrap().cmd.clone()
         };

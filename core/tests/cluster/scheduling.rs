@@ -1,6 +1,6 @@
 //! Random offers and demands, checked by a second implementation of the rules.
 
-use crate::bench::{Bench, agent, app, cases};
+use crate::bench::{TestCluster, agent, app, cases};
 use bramble_core::model::*;
 use bramble_core::scheduler::{Policy, place};
 use proptest::prelude::*;
@@ -217,7 +217,7 @@ proptest! {
 /// wait for ever on a cluster with only one host.
 #[test]
 fn an_app_that_is_alone_on_its_host_can_be_replaced_there() {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let mut unique = app("/a", 1);
     unique.constraints =
         vec![Constraint { field: "hostname".into(), operator: Operator::Unique, value: None }];

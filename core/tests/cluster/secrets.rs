@@ -1,6 +1,6 @@
 //! Apps with secrets: they wait for missing secrets, and the reason says so.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
@@ -12,8 +12,8 @@ fn sealed() -> Sealed {
 }
 
 /// A cluster with a data key and an app that needs `db`, `tls/key` and `registry`.
-fn bench() -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
+fn bench() -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let node_id = NodeId::new("n1");
     bench.must(Command::StoreDataKey { id: "k".into(), node_id, copy: sealed() });
     let mut web = app("/web", 1);
@@ -41,7 +41,7 @@ fn bench() -> Bench {
     bench
 }
 
-fn put(bench: &mut Bench, name: &str) {
+fn put(bench: &mut TestCluster, name: &str) {
     let (name, key_id) = (name.to_string(), "k".to_string());
     bench.must(Command::PutSecret { name, key_id, value: sealed() });
 }

@@ -1,6 +1,6 @@
 //! Tests of service port conflicts and backend weights.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::model::{App, AppId, PortDefinition, Protocol, Time};
 use bramble_core::services::{ports_of, services};
 use std::collections::BTreeMap;
@@ -14,8 +14,8 @@ fn with_port(name: &str, port: u16, labels: &[(&str, &str)]) -> App {
 
 #[test]
 fn the_app_that_had_a_service_port_first_keeps_it() {
-    let mut bench = Bench::with(vec![agent("n1", 8000, 4096)]);
-    let holder = |bench: &Bench, name: &str| -> BTreeMap<u16, String> {
+    let mut bench = TestCluster::with(vec![agent("n1", 8000, 4096)]);
+    let holder = |bench: &TestCluster, name: &str| -> BTreeMap<u16, String> {
         let ports = ports_of(&bench.state, &AppId::new(name));
         ports[0].conflicts.iter().map(|(port, app)| (*port, app.0.clone())).collect()
     };
@@ -52,7 +52,7 @@ fn a_canary_gets_its_share_of_the_connections() {
         app
     };
     let tried = |label| {
-        let mut bench = Bench::with(vec![agent("n1", 8000, 4096)]);
+        let mut bench = TestCluster::with(vec![agent("n1", 8000, 4096)]);
         bench.create(version("one", None));
         bench.finish();
         bench.update(version("two", Some(label)));

@@ -1,7 +1,7 @@
 //! Tests of canaries, blue/green deployments, automatic rollback, and user requests during a
 //! rollout. `rolling` checks the bounds under random events.
 
-use crate::bench::{Bench, agent, app, health_check};
+use crate::bench::{TestCluster, agent, app, health_check};
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
@@ -23,15 +23,15 @@ fn version(instances: u32, cmd: &str, labels: &[(&str, &str)]) -> App {
 }
 
 /// A cluster on which `instances` of version one run.
-fn running(instances: u32) -> Bench {
-    let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
+fn running(instances: u32) -> TestCluster {
+    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
     bench.create(version(instances, "one", &[]));
     bench.finish();
     bench
 }
 
 /// Run the loops, with tasks that follow their assignments, for less time than any deadline.
-fn run(bench: &mut Bench) {
+fn run(bench: &mut TestCluster) {
     for _ in 0..30 {
         bench.settle();
         bench.place();
@@ -42,7 +42,7 @@ fn run(bench: &mut Bench) {
 }
 
 /// Run the loops, but no instance of the new version becomes healthy.
-fn run_unhealthy(bench: &mut Bench) {
+fn run_unhealthy(bench: &mut TestCluster) {
     for _ in 0..10 {
         bench.settle();
         bench.place();
@@ -64,7 +64,7 @@ fn run_unhealthy(bench: &mut Bench) {
 }
 
 /// Counts the instances with the commands "one", "two" and "three", in any state.
-fn version_counts(bench: &Bench) -> [usize; 3] {
+fn version_counts(bench: &TestCluster) -> [usize; 3] {
     let of = |cmd: &str| {
         let has_command =
             |i: &&&Instance| bench.state.app_of(i).and_then(|app| app.cmd.as_deref()) == Some(cmd);
@@ -73,24 +73,24 @@ fn version_counts(bench: &Bench) -> [usize; 3] {
     ["one", "two", "three"].map(of)
 }
 
-fn ids(bench: &Bench) -> Vec<InstanceId> {
+fn ids(bench: &TestCluster) -> Vec<InstanceId> {
     bench.instances("/a").iter().map(|i| i.id.clone()).collect()
 }
 
-fn phase(bench: &Bench) -> Option<RolloutPhase> {
+fn phase(bench: &TestCluster) -> Option<RolloutPhase> {
     bench.state.rollout(&id()).map(|rollout| rollout.phase)
 }
 
-fn deployment(bench: &Bench) -> DeploymentId {
+fn deployment(bench: &TestCluster) -> DeploymentId {
     bench.state.deployments.keys().next().expect("a deployment").clone()
 }
 
-fn withdraw(bench: &mut Bench) {
+fn withdraw(bench: &mut TestCluster) {
     let under_way = deployment(bench);
     bench.roll_back(&under_way, RollbackReason::Withdrawn).expect("withdraws");
 }
 
-fn force(bench: &mut Bench, app: App) {
+fn force(bench: &mut TestCluster, app: App) {
     bench.change(vec![AppChange::Update(app)], true).expect("force overrides");
 }
 
@@ -326,8 +326,8 @@ fn rollout_deadlines_pause_and_restart() {
 #[test]
 fn only_a_new_version_starts_a_rollout() {
     let labels = [MINUTE, CANARY];
-    let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
-    let none = |bench: &Bench| bench.state.deployments.values().all(|d| d.rollouts.is_empty());
+    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
+    let none = |bench: &TestCluster| bench.state.deployments.values().all(|d| d.rollouts.is_empty());
     // A new app has no earlier version: it stays, and its failure stays visible.
     bench.create(version(2, "one", &labels));
     assert!(none(&bench));
@@ -450,14 +450,14 @@ fn the_stable_version_is_maintained_during_a_rollout() {
     let mut bench = running(2);
     bench.update(version(2, "two", &[BLUE_GREEN]));
     run(&mut bench);
-    let stable = |bench: &Bench| {
+    let stable = |bench: &TestCluster| {
         let old = bench.instances("/a").into_iter().filter(|i| !bench.state.is_current(i));
         old.map(|i| i.id.clone()).collect::<Vec<_>>()
     };
     let (failing, killed) = (stable(&bench)[0].clone(), stable(&bench)[1].clone());
     // Tasks of the stable version start again, with their own delay.
     bench.report(&failing, TaskState::Failed, None);
-    let of = |bench: &Bench, id: &InstanceId| bench.state.delay_of(&bench.state.instances[id]);
+    let of = |bench: &TestCluster, id: &InstanceId| bench.state.delay_of(&bench.state.instances[id]);
     assert_eq!(of(&bench, &failing).delay_ms, 1000);
     assert_eq!(bench.stored("/a").delay, LaunchDelay::default(), "the new one is not to blame");
     bench.must(Command::ResetDelay { app_id: id() });
@@ -484,7 +484,7 @@ fn the_stable_version_is_maintained_during_a_rollout() {
 /// Each dependency layer has its own rollout, which begins when its step is reached.
 #[test]
 fn dependency_layers_roll_out_in_order() {
-    let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
     let make_app = |id: &str, cmd: &str, needs: &[&str]| {
         let mut app = version(2, cmd, &[CANARY, MINUTE]);
         app.id = AppId::new(id);
@@ -497,7 +497,7 @@ fn dependency_layers_roll_out_in_order() {
     bench.finish();
     let update = both("two").into_iter().map(AppChange::Update).collect();
     let deployment_id = bench.change(update, false).expect("updates");
-    let phases = |bench: &Bench| {
+    let phases = |bench: &TestCluster| {
         let rollouts = bench.state.deployments[&deployment_id].rollouts.values();
         rollouts.map(|r| (r.phase, r.deadline.is_some())).collect::<Vec<_>>()
     };

@@ -1,7 +1,7 @@
 //! Tests of agents that become unreachable and reconnect: their instances are replaced, expunged or
 //! left waiting.
 
-use crate::bench::{Bench, agent, app};
+use crate::bench::{TestCluster, agent, app};
 use bramble_core::command::Command;
 use bramble_core::deploy;
 use bramble_core::event::Event;
@@ -14,13 +14,13 @@ fn two() -> Vec<Agent> {
     vec![agent("n1", 1000, 1000), agent("n2", 1000, 1000)]
 }
 
-fn reachable(bench: &mut Bench, agent: &str, reachable: bool) -> Vec<Event> {
+fn reachable(bench: &mut TestCluster, agent: &str, reachable: bool) -> Vec<Event> {
     bench.must(Command::SetReachable { agent_id: AgentId::new(agent), reachable })
 }
 
 /// Starts an app with this strategy and two instances, one on each agent.
-fn spread(unreachable: UnreachableStrategy) -> Bench {
-    let mut bench = Bench::with(two());
+fn spread(unreachable: UnreachableStrategy) -> TestCluster {
+    let mut bench = TestCluster::with(two());
     bench.create(App { unreachable, ..app("/a", 2) });
     bench.finish();
     assert_eq!(hosts(&bench), ["n1", "n2"]);
@@ -32,20 +32,20 @@ fn after(inactive_s: u64, expunge_s: u64) -> UnreachableStrategy {
     UnreachableStrategy::After { inactive_ms, expunge_ms }
 }
 
-fn hosts(bench: &Bench) -> Vec<String> {
+fn hosts(bench: &TestCluster) -> Vec<String> {
     let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
     let mut hosts: Vec<String> = tasks.map(|t| t.host.clone()).collect();
     hosts.sort();
     hosts
 }
 
-fn tasks(bench: &Bench) -> Vec<TaskId> {
+fn tasks(bench: &TestCluster) -> Vec<TaskId> {
     let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
     tasks.map(|task| task.id.clone()).collect()
 }
 
 /// Runs all loops until nothing changes. Unreachable agents report nothing.
-fn run(bench: &mut Bench) {
+fn run(bench: &mut TestCluster) {
     for _ in 0..10 {
         bench.settle();
         bench.place();
@@ -102,12 +102,12 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
     for (selection, left) in
         [(KillSelection::YoungestFirst, "n2"), (KillSelection::OldestFirst, "n1")]
     {
-        let mut bench = Bench::with(two());
+        let mut bench = TestCluster::with(two());
         let unreachable = after(1, 1000);
         bench.create(App { unreachable, kill_selection: selection, ..app("/a", 2) });
         bench.finish();
         reachable(&mut bench, "n2", false);
-        let reported_state = |bench: &Bench| {
+        let reported_state = |bench: &TestCluster| {
             let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
             tasks.filter(|t| t.host == "n2").map(|t| bench.state.state_name(t)).next()
         };
@@ -145,7 +145,7 @@ fn a_task_that_returns_before_its_replacement_is_ready_keeps_running() {
 fn the_offer_of_a_returning_agent_is_unused_until_it_is_recorded_as_reachable() {
     let mut bench = spread(after(0, 600));
     let offers = bench.offers();
-    let usable = |bench: &Bench| of_reachable_agents(&bench.state, offers.clone()).len();
+    let usable = |bench: &TestCluster| of_reachable_agents(&bench.state, offers.clone()).len();
     reachable(&mut bench, "n2", false);
     assert_eq!(usable(&bench), 1);
     reachable(&mut bench, "n2", true);
@@ -172,7 +172,7 @@ fn a_singleton_is_not_replaced_while_it_may_be_running() {
         (UnreachableStrategy::Disabled, 1_000_000, 0),
     ];
     for (strategy, seconds, moved) in rows {
-        let mut bench = Bench::with(two());
+        let mut bench = TestCluster::with(two());
         bench.create(single(strategy));
         bench.finish();
         let original_host = hosts(&bench).remove(0);

@@ -76,12 +76,12 @@ impl Services {
         let relay = Arc::new(Relay::new(run_dir, silent.clone()));
         let (leaves, left) = watch::channel(false);
         let (mut keeping, loop_relay) = (JoinSet::new(), relay.clone());
-        let entrance = ServiceListeners::new(run_dir);
+        let listeners = ServiceListeners::new(run_dir);
         keeping.spawn(reachability::watch_nodes(watched, found));
         let peers = PeerNodes { watchlist: watchlist_tx, unreachable: silent };
         let reports = Reports { occupied: occupied_tx, applied_version: applied_tx, alert: raised };
         keeping.spawn(async move {
-            reconcile_loop(&loop_relay, entrance, (source, peers), reports, left).await
+            reconcile_loop(&loop_relay, listeners, (source, peers), reports, left).await
         });
         Self {
             sources,
@@ -172,7 +172,7 @@ struct Reports {
 
 async fn reconcile_loop(
     relay: &Arc<Relay>,
-    mut entrance: ServiceListeners,
+    mut listeners: ServiceListeners,
     (mut sources, mut peers): (watch::Receiver<Sources>, PeerNodes),
     Reports { occupied, applied_version: serves, alert }: Reports,
     mut leaves: watch::Receiver<bool>,
@@ -185,25 +185,25 @@ async fn reconcile_loop(
         let has_ports =
             table.is_some() && now.table.services.values().any(|service| !service.ports.is_empty());
         peers.watch(&now);
-        if entrance.lost_rules() {
-            entrance.invalidate_rules();
+        if listeners.lost_rules() {
+            listeners.invalidate_rules();
             last = None;
         }
         let UnreachableNodes { all: silent, never_reached: never } =
             peers.unreachable.borrow_and_update().clone();
         let observed = if has_ports {
-            observe_host(&entrance, silent.clone())
+            observe_host(&listeners, silent.clone())
         } else {
             HostObservation::default()
         };
         let plan = Plan::of(&now.table, &now.node, &observed);
-        let inside = cluster_networks(&now);
-        if last.as_ref() != Some(&(plan.clone(), inside.clone())) {
-            relay.set_state(RoutingState { plan: plan.clone(), cluster_networks: inside.clone() });
+        let networks = cluster_networks(&now);
+        if last.as_ref() != Some(&(plan.clone(), networks.clone())) {
+            relay.set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
             let failed_ports = match left {
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
-                None => entrance.apply_plan(table.unwrap_or_default(), &plan, &inside, relay).await,
+                None => listeners.apply_plan(table.unwrap_or_default(), &plan, &networks, relay).await,
             };
             let others = failed_ports.iter().flatten().copied();
             let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(others).collect();
@@ -214,7 +214,7 @@ async fn reconcile_loop(
             });
             // If a port could not be bound or the rules failed, retry on the next pass. The port
             // may be free by then.
-            last = failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, inside));
+            last = failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, networks));
         }
         let newly_unreachable: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
         if !newly_unreachable.is_empty() {
@@ -227,12 +227,12 @@ async fn reconcile_loop(
         known_silent = silent;
         relay.close_idle();
         serves.send_if_modified(|current| std::mem::replace(current, now.version) != now.version);
-        let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
+        let raised = &listeners.alert.clone().or_else(|| unreachable_alert(&never));
         alert.send_if_modified(|current| std::mem::replace(current, raised.clone()) != *raised);
         // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && checked.elapsed() > FIREWALL_POLL_INTERVAL {
             checked = Instant::now();
-            if entrance.refresh_firewall().await {
+            if listeners.refresh_firewall().await {
                 last = None;
                 continue;
             }
@@ -245,17 +245,17 @@ async fn reconcile_loop(
             () = sleep(POLL_INTERVAL), if has_ports => {}
         }
         if left.is_some_and(|left| left.elapsed() > ACCEPT_GRACE_PERIOD) {
-            entrance.close().await;
+            listeners.close().await;
         }
     }
 }
 
 /// Returns the ports that other processes use. If the kernel query fails, the sets are empty rather
 /// than filled from a stale earlier result.
-fn observe_host(entrance: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
+fn observe_host(listeners: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
     let used_ports = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
     let foreign =
-        |tcp| used_ports(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
+        |tcp| used_ports(tcp).filter(move |port| !listeners.is_bound(tcp, *port)).collect();
     HostObservation { tcp: foreign(true), udp: foreign(false), unreachable: silent }
 }
 

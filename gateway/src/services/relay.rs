@@ -119,8 +119,8 @@ impl Relay {
         let target = routing.plan.ports.get(&(Transport::Tcp, destination.port()));
         // A connection to a loopback address comes from this host, whatever its source address.
         let is_loopback = client.local_addr()?.ip().to_canonical().is_loopback();
-        let whom = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
-        let may_enter = |target: &Target| !target.is_internal() || routing.accepts(target, whom);
+        let client_ip = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
+        let may_enter = |target: &Target| !target.is_internal() || routing.accepts(target, client_ip);
         let Some(target) = target.filter(|target| may_enter(target)) else {
             return refuse(&client);
         };
@@ -141,7 +141,7 @@ impl Relay {
             Box::pin(self.http.clone().serve(client, client_info)).await;
             return Ok(());
         }
-        if !routing.accepts(target, whom) {
+        if !routing.accepts(target, client_ip) {
             return refuse(&client);
         }
         let mut target = target.clone();

@@ -80,7 +80,7 @@ impl ServiceListeners {
         &mut self,
         table: &str,
         plan: &Plan,
-        inside: &[Cidr],
+        cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
         if !plan.ports.is_empty() && !self.firewall.is_loaded() {
@@ -94,7 +94,7 @@ impl ServiceListeners {
             }
             self.alert = None;
         } else if self.nft_failed_at.is_none_or(|since| since.elapsed() > NFT_RETRY) {
-            let result = self.apply_with_nftables(table, plan, inside, relay).await;
+            let result = self.apply_with_nftables(table, plan, cluster_networks, relay).await;
             self.alert = result.as_ref().err().map(NftError::alert);
             match result {
                 Ok(()) => {
@@ -133,7 +133,7 @@ impl ServiceListeners {
         &mut self,
         table: &str,
         plan: &Plan,
-        inside: &[Cidr],
+        cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Result<(), NftError> {
         if plan.ports.is_empty() {
@@ -143,11 +143,11 @@ impl ServiceListeners {
             return Ok(());
         }
         self.open_relays(plan, relay).map_err(NftError::Run)?;
-        let inside: Vec<String> =
-            inside.iter().filter(|network| network.is_ipv4()).map(Cidr::to_string).collect();
+        let cluster_networks: Vec<String> =
+            cluster_networks.iter().filter(|network| network.is_ipv4()).map(Cidr::to_string).collect();
         let forwards =
             !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
-        let rules = Ruleset::of(plan, &self.relays, &inside, forwards);
+        let rules = Ruleset::of(plan, &self.relays, &cluster_networks, forwards);
         let changed = match &self.ruleset {
             Some((applied_table, before)) if applied_table == table && *before == rules => {
                 return Ok(());
@@ -165,10 +165,10 @@ impl ServiceListeners {
         let service_ports: BTreeSet<u16> = self.relays.udp.keys().copied().collect();
         let new = service_ports.difference(&self.udp_service_ports).copied().collect();
         self.udp_service_ports = service_ports;
-        let datagrams = udp_backends(plan);
+        let backends = udp_backends(plan);
         let removed: BTreeSet<SocketAddrV4> =
-            self.udp_backends.difference(&datagrams).copied().collect();
-        self.udp_backends = datagrams;
+            self.udp_backends.difference(&backends).copied().collect();
+        self.udp_backends = backends;
         delete_stale_flows(removed, std::mem::take(&mut self.closed_udp_ports), new).await;
         Ok(())
     }

@@ -46,7 +46,7 @@ pub fn make(
 
 /// Compresses data with gzip, omitting the timestamp and file name.
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut packer = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
-    let written = packer.write_all(bytes).and_then(|()| packer.finish());
+    let mut encoder = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
+    let written = encoder.write_all(bytes).and_then(|()| encoder.finish());
     written.expect("writing to a Vec cannot fail")
 }

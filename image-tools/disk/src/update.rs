@@ -1,4 +1,4 @@
-//! Writes the update file that upgrades running nodes to an image's system.
+//! Writes the update file that upgrades running nodes to the OS in a disk image.
 
 use super::board::Board;
 use super::error::{DiskError, ErrorContext, failed_to};
@@ -25,17 +25,17 @@ pub fn write(
     path: &Path,
 ) -> Result<(), DiskError> {
     let mut source = File::open(disk).with_context(failed_to("read", disk))?;
-    let mut used = |sink: &mut dyn Write| {
+    let mut copy_used = |sink: &mut dyn Write| {
         source.seek(SeekFrom::Start(start))?;
         io::copy(&mut (&source).take(written.used), sink)
     };
     let mut digest = Sha256::new();
-    used(&mut digest).with_context(failed_to("read", disk))?;
+    copy_used(&mut digest).with_context(failed_to("read", disk))?;
     let mut file = File::create(path).with_context(failed_to("write", path))?;
     file.seek(SeekFrom::Start(update::HEADER_BYTES as u64))
         .with_context(failed_to("write", path))?;
-    let mut packer = DeflateEncoder::new(&mut file, COMPRESSION_LEVEL);
-    used(&mut packer).and_then(|_| packer.finish()).with_context(failed_to("write", path))?;
+    let mut encoder = DeflateEncoder::new(&mut file, COMPRESSION_LEVEL);
+    copy_used(&mut encoder).and_then(|_| encoder.finish()).with_context(failed_to("write", path))?;
     let end = file.stream_position().with_context(failed_to("write", path))?;
     let header = update::Header {
         version: version.into(),

@@ -146,8 +146,8 @@ fn ovf_descriptor(bytes: u64) -> String {
 
 /// Writes the box archive without timestamps or user names.
 fn pack(files: &Files, disk: &Path, output: &Path) -> std::io::Result<()> {
-    let packer = GzBuilder::new().mtime(0).write(File::create(output)?, Compression::fast());
-    let mut archive = tar::Builder::new(packer);
+    let encoder = GzBuilder::new().mtime(0).write(File::create(output)?, Compression::fast());
+    let mut archive = tar::Builder::new(encoder);
     for (name, text) in files {
         let mut head = tar::Header::new_gnu();
         head.set_mode(0o644);

@@ -1,9 +1,9 @@
-//! PID 1 of a node: boots the system up to bramble and shuts it down cleanly.
+//! PID 1 of a node: boots the system, starts bramble, and shuts the system down cleanly.
 //!
-//! In the initramfs ([`stage1`]) it finds the disk and the running slot's root. In that root
-//! ([`node`]) it mounts file systems, sets the hostname, configures the network, and starts and
-//! supervises bramble. It is small and has no async runtime, because it is the only process that
-//! must not fail. It makes no cluster decisions.
+//! In the initramfs ([`stage1`]) it finds the disk and the root file system of the booted A/B
+//! slot. In that root ([`node`]) it mounts file systems, sets the hostname, configures the network,
+//! and starts and supervises bramble. It is small and has no async runtime, because it is the only
+//! process that must not fail. It makes no cluster decisions.
 
 mod bramble;
 mod clock;
@@ -37,7 +37,7 @@ use std::time::Duration;
 /// The search path for executables.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Delay before rebooting, so that the user can read the error on the console.
-const READ_TIME: Duration = Duration::from_secs(5);
+const REBOOT_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs the mode that the arguments select and returns an exit code. If PID 1 exits, the kernel
 /// panics and reboots.
@@ -55,7 +55,7 @@ pub fn main() -> i32 {
             let error = stage1::run();
             log(&error);
             log("rebooting");
-            std::thread::sleep(READ_TIME);
+            std::thread::sleep(REBOOT_DELAY);
             1
         }
     }

@@ -205,9 +205,9 @@ mod tests {
     }
 
     fn packed(content: &[u8]) -> Vec<u8> {
-        let mut packer = flate2::write::DeflateEncoder::new(Vec::new(), Default::default());
-        packer.write_all(content).unwrap();
-        packer.finish().unwrap()
+        let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), Default::default());
+        encoder.write_all(content).unwrap();
+        encoder.finish().unwrap()
     }
 
     #[test]

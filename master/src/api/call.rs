@@ -9,7 +9,7 @@ use super::marathon::defaults::name_networks;
 use super::relay::{ForwardTarget, LeaderlessSince};
 use super::transport::query::Query;
 use super::web_ui::ViewCache;
-use super::{Api, MeasureSource};
+use super::{Api, UsageSource};
 use crate::artifacts::Artifacts;
 use crate::masters::LeaderRoute;
 use crate::store::Store;
@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     /// Every setting of the node, for `/config`.
     pub(crate) settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks.
-    pub(crate) usage_source: MeasureSource,
+    pub(crate) usage_source: UsageSource,
     /// Rendered web UI views, shared between browsers.
     pub(crate) view_cache: ViewCache,
     /// The node's name.

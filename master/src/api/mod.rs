@@ -93,11 +93,11 @@ pub struct ApiConfig {
     /// Every setting of the node, as `/config` shows it.
     pub settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks, for `/metrics`.
-    pub measured: MeasureSource,
+    pub measured: UsageSource,
 }
 
 /// See [`ApiConfig::measured`].
-pub type MeasureSource = Arc<dyn Fn() -> MeasureFuture + Send + Sync>;
+pub type UsageSource = Arc<dyn Fn() -> MeasureFuture + Send + Sync>;
 pub type MeasureFuture = Pin<Box<dyn Future<Output = UsageReport> + Send>>;
 
 #[derive(Debug, Error)]
@@ -118,7 +118,7 @@ pub type LocalStateFuture = Pin<Box<dyn Future<Output = State> + Send>>;
 /// Creates an unencrypted backup of the cluster.
 pub type BackupSource = Arc<dyn Fn() -> Result<Vec<u8>, BackupError> + Send + Sync>;
 
-/// Returns the certificates for HTTPS to apps.
+/// Returns the TLS certificates of apps.
 pub type CertificateSource = Arc<dyn Fn() -> Vec<HostCertificate> + Send + Sync>;
 
 /// Returns the TLS configuration for a new connection, or `None` if there is no certificate.

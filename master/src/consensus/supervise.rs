@@ -102,7 +102,8 @@ impl Supervisor {
                 return false;
             }
             let leader = now.leader.as_ref().map(NodeId::as_str).unwrap_or_default();
-            tracing::info!(term = now.term, leader, here = now.is_leader, "leadership changed");
+            let is_leader = now.is_leader;
+            tracing::info!(term = now.term, leader, is_leader, "leadership changed");
             *current = now;
             true
         });

@@ -27,7 +27,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             None => None,
             Some(pass) => {
                 let mut failed = false;
-                let had = !pass.commands.is_empty();
+                let had_commands = !pass.commands.is_empty();
                 for command in pass.commands {
                     if let Err(error) = control.propose.propose(command).await {
                         tracing::warn!(%error, "failed to start or stop job runs, will retry");
@@ -35,7 +35,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                         break;
                     }
                 }
-                if had && !failed {
+                if had_commands && !failed {
                     // More runs may be due.
                     continue;
                 }

@@ -23,13 +23,13 @@ pub(super) async fn listen(
     lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let (ahead, frames) = mpsc::channel(FRAMES_AHEAD_MAX);
-    let following = process_frames(dispatcher, agent_id, frames, outbox, lease_requests);
-    tokio::pin!(following);
+    let processing = process_frames(dispatcher, agent_id, frames, outbox, lease_requests);
+    tokio::pin!(processing);
     tokio::select! {
-        result = &mut following => return result,
+        result = &mut processing => return result,
         read = read_ahead(receive, ahead) => read?,
     }
-    following.await
+    processing.await
 }
 
 async fn read_ahead(
@@ -93,8 +93,8 @@ async fn handle_frame(
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
-        ToMaster::TableApplied(number) => dispatcher.applied_tables.send_modify(|followed| {
-            followed.entry(agent_id.clone()).and_modify(|current| *current = number);
+        ToMaster::TableApplied(number) => dispatcher.applied_tables.send_modify(|applied| {
+            applied.entry(agent_id.clone()).and_modify(|current| *current = number);
         }),
         ToMaster::Statuses(statuses) => {
             let key =
@@ -108,14 +108,14 @@ async fn handle_frame(
             let agent_id = agent_id.clone();
             dispatcher.propose.propose(Command::ForgetVolumes { agent_id, ids }).await?;
         }
-        ToMaster::Renew { requested_ms: asked_ms } => {
+        ToMaster::Renew { requested_ms } => {
             // If the queue is full, the pending request has the same effect.
-            let _ = lease_requests.try_send(asked_ms);
+            let _ = lease_requests.try_send(requested_ms);
         }
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
-        ToMaster::FindHolders { request_id: inquiry, reference, digest } => {
+        ToMaster::FindHolders { request_id, reference, digest } => {
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
-            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id: inquiry, holders })));
+            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id, holders })));
         }
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }

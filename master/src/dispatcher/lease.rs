@@ -54,14 +54,14 @@ pub(super) async fn grant(
     mut requests: mpsc::Receiver<u64>,
     outbox: mpsc::Sender<Outbound>,
 ) {
-    while let Some(asked_ms) = requests.recv().await {
+    while let Some(requested_ms) = requests.recv().await {
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
         let is_reachable =
             || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
         if dispatcher.prover.prove().await && is_reachable() {
             let lease =
-                Outbound::Frame(ToAgent::Lease { requested_ms: asked_ms, ttl_ms: LEASE_MS });
+                Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS });
             if outbox.send(lease).await.is_err() {
                 return;
             }
@@ -134,8 +134,8 @@ mod tests {
             let granting = grant(&dispatcher, &agent_id, requests_rx, outbox);
             assert!(granting.now_or_never().is_none(), "it ends with the session");
             let lease = match inbox.try_recv() {
-                Ok(Outbound::Frame(ToAgent::Lease { requested_ms: asked_ms, ttl_ms })) => {
-                    Some((asked_ms, ttl_ms))
+                Ok(Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms })) => {
+                    Some((requested_ms, ttl_ms))
                 }
                 _ => None,
             };

@@ -192,25 +192,25 @@ async fn send_updates(
     let mut addresses = dispatcher.directory.changes();
     let node_id = NodeId::new(agent_id.as_str());
     let mut sent = SentAssignments::default();
-    let mut told_given_up = Vec::new();
-    let mut told_masters = Vec::new();
-    let mut told_members = None;
-    let mut told_services: Option<Arc<ServiceTable>> = None;
-    let mut told_certificates: Option<Arc<BTreeMap<String, Secret>>> = None;
+    let mut sent_released = Vec::new();
+    let mut sent_masters = Vec::new();
+    let mut sent_members = None;
+    let mut sent_services: Option<Arc<ServiceTable>> = None;
+    let mut sent_certificates: Option<Arc<BTreeMap<String, Secret>>> = None;
     let mut followed = dispatcher.applied_tables.subscribe();
     let mut proof = dispatcher.acme_challenge.subscribe();
     loop {
         changes.mark_unchanged();
         addresses.mark_unchanged();
         let masters = dispatcher.directory.gossip_of_masters(&node_id);
-        if masters != told_masters {
+        if masters != sent_masters {
             frame::write_chunked(&mut send, &ToAgent::Masters(masters.clone())).await?;
-            told_masters = masters;
+            sent_masters = masters;
         }
         let members = dispatcher.store.read(members);
-        if told_members.as_ref() != Some(&members) {
+        if sent_members.as_ref() != Some(&members) {
             frame::write_chunked(&mut send, &members).await?;
-            told_members = Some(members);
+            sent_members = Some(members);
         }
         if dispatcher.current_ca().is_some_and(|ca| ca != issuer) {
             match dispatcher.certify(agent_id) {
@@ -228,7 +228,7 @@ async fn send_updates(
         let time = dispatcher.store.now();
         let current_proof = proof.borrow_and_update().clone();
         let present = dispatcher.store.read(|state| {
-            dispatcher.services.table(state, &told_masters, node_id, current_proof, time)
+            dispatcher.services.table(state, &sent_masters, node_id, current_proof, time)
         });
         // A task is stopped only after every gateway has stopped routing to it.
         let slowest = followed.borrow_and_update().values().min().copied();
@@ -254,16 +254,16 @@ async fn send_updates(
         // Send these after the assignments, so that the agent knows that the tasks that used the
         // volumes are gone.
         let released = dispatcher.store.read(|state| released_volumes(state, agent_id));
-        if released != told_given_up {
+        if released != sent_released {
             if !released.is_empty() {
                 tracing::info!(%agent_id, volumes = ?released, "asking agent to remove released volumes");
                 frame::write_chunked(&mut send, &ToAgent::RemoveVolumes(released.clone())).await?;
             }
-            told_given_up = released;
+            sent_released = released;
         }
         if gateway != GatewayKind::None {
-            let previous = told_services.as_deref();
-            let mut updates = match &told_services {
+            let previous = sent_services.as_deref();
+            let mut updates = match &sent_services {
                 Some(sent) if Arc::ptr_eq(sent, &present.table) => Vec::new(),
                 _ => ServiceUpdate::between(previous, &present.table),
             };
@@ -271,15 +271,15 @@ async fn send_updates(
             for updates in updates {
                 frame::write_chunked(&mut send, &ToAgent::Services(updates)).await?;
             }
-            told_services = Some(present.table.clone());
+            sent_services = Some(present.table.clone());
         }
         if gateway == GatewayKind::Proxy {
             let now = dispatcher.certificates.of(dispatcher, &present.table).await;
-            if told_certificates.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &now)) {
-                for updates in CertificateUpdate::between(told_certificates.as_deref(), &now) {
+            if sent_certificates.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &now)) {
+                for updates in CertificateUpdate::between(sent_certificates.as_deref(), &now) {
                     frame::write_chunked(&mut send, &ToAgent::Certificates(updates)).await?;
                 }
-                told_certificates = Some(now);
+                sent_certificates = Some(now);
             }
         }
         tokio::select! {

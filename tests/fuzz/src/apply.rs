@@ -1,7 +1,7 @@
 //! Applies commands in arbitrary order. Nothing may panic, a rejected command must change nothing,
 //! and a snapshot must restore the same state.
 
-use crate::bench::{Bench, agent, health_check};
+use crate::bench::{TestCluster, agent, health_check};
 use crate::choices::Choices;
 use crate::normalize::{normalize, resolve_id};
 use bramble_core::command::{AppChange, Command, GroupChange, InstancePlacement};
@@ -31,7 +31,7 @@ const DEFINITIONS: [&str; 6] = [
 /// Applies the commands that `data` selects.
 pub fn apply(data: &[u8]) {
     let mut choices = Choices::new(data);
-    let mut bench = Bench::with(vec![agent("n1", 2000, 1024), agent("n2", 1500, 700)]);
+    let mut bench = TestCluster::with(vec![agent("n1", 2000, 1024), agent("n2", 1500, 700)]);
     while !choices.done() && bench.entries.len() < COMMANDS_MAX {
         for command in commands(&mut bench, &mut choices) {
             attempt(&mut bench, command);
@@ -47,7 +47,7 @@ pub fn apply(data: &[u8]) {
     assert!(replayed == bench.state, "the same entries give another state");
 }
 
-fn attempt(bench: &mut Bench, command: Command) {
+fn attempt(bench: &mut TestCluster, command: Command) {
     let shown = format!("{command:?}");
     let before = content(&bench.state);
     let clock = bench.state.now;
@@ -70,7 +70,7 @@ fn restored(state: &State) -> State {
     again
 }
 
-fn commands(bench: &mut Bench, choices: &mut Choices<'_>) -> Vec<Command> {
+fn commands(bench: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> {
     let deployment_id = DeploymentId::new(format!("d{}", bench.entries.len()));
     let state = &bench.state;
     vec![match choices.below(24) {

@@ -172,8 +172,8 @@ impl Lab {
     }
 
     /// Starts or stops dropping the host's incoming packets.
-    pub fn deafen(&self, host: usize, on: bool) {
-        self.switch.deafen(self.pid(host), on);
+    pub fn drop_incoming(&self, host: usize, on: bool) {
+        self.switch.drop_incoming(self.pid(host), on);
     }
 
     /// Split the hosts into groups that cannot reach each other. A host in no group reaches all.

@@ -117,7 +117,7 @@ impl Switch {
     }
 
     /// Drop all packets to the host (whose network `pid` holds), or none.
-    pub fn deafen(&self, pid: u32, on: bool) {
+    pub fn drop_incoming(&self, pid: u32, on: bool) {
         let rules = if on { vec!["drop".to_string()] } else { Vec::new() };
         filter(pid, "deaf", CARD, &rules);
     }

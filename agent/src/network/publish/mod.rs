@@ -82,7 +82,7 @@ struct Active {
     proxy: ProxyPublisher,
     /// Serves IPv6 while nftables handles IPv4, because containers have no IPv6 address to DNAT to.
     ipv6_proxy: ProxyPublisher,
-    publication: PublishMode,
+    publish_mode: PublishMode,
     firewall: Firewall,
     /// Whether this process has written the complete table.
     table_written: bool,
@@ -103,7 +103,7 @@ impl Active {
     }
 
     async fn publish(&mut self, maps: PortMaps) -> Result<(), PublishError> {
-        if self.publication == PublishMode::Auto && self.write_table(&maps).await? {
+        if self.publish_mode == PublishMode::Auto && self.write_table(&maps).await? {
             self.proxy.replace(PortMaps::new()).await?;
             if let Err(error) = self.ipv6_proxy.replace(maps).await {
                 let error: &dyn std::error::Error = &error;
@@ -147,7 +147,7 @@ impl Active {
 impl PortPublisher {
     pub fn new(
         nft: NftPublisher,
-        publication: PublishMode,
+        publish_mode: PublishMode,
         watched: watch::Sender<PortMaps>,
     ) -> PortPublisher {
         PortPublisher {
@@ -157,7 +157,7 @@ impl PortPublisher {
                 nft,
                 proxy: ProxyPublisher::new(),
                 ipv6_proxy: ProxyPublisher::of_ipv6(),
-                publication,
+                publish_mode,
                 firewall: Firewall::default(),
                 table_written: false,
                 table_alert: None,

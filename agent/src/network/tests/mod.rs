@@ -8,7 +8,7 @@ use super::publish::{PortMaps, ProxyPublisher};
 use super::{
     BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, PublishMode, Transport,
 };
-use bramble_core::model::{HostAlertKind, PublishedPort, SubnetShare, TaskId};
+use bramble_core::model::{HostAlertKind, PublishedPort, SubnetAssignment, TaskId};
 use futures_util::future::join_all;
 use lab::{HOST_IP, NetnsProcess, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
@@ -26,14 +26,14 @@ fn port(host_port: u16, container_port: u16, tcp: bool) -> PublishedPort {
     PublishedPort { host_port, container_port, tcp, udp: !tcp }
 }
 
-fn network(directory: &TempDir, publication: PublishMode) -> Network {
+fn network(directory: &TempDir, mode: PublishMode) -> Network {
     let config = NetworkConfig {
         bridge: BRIDGE.to_string(),
         subnet: None,
         state_dir: directory.path().to_path_buf(),
         run_dir: directory.path().to_path_buf(),
     };
-    Network::open_with(config, publication).expect("a good name")
+    Network::open_with(config, mode).expect("a good name")
 }
 
 fn directory() -> TempDir {
@@ -57,7 +57,7 @@ fn is_on_host(name: &str) -> bool {
     interfaces().iter().any(|interface| interface == name)
 }
 
-fn bare_veths() -> Vec<String> {
+fn task_veths() -> Vec<String> {
     let all = interfaces().into_iter();
     all.filter(|name| name.starts_with("bv") && name != "bvoutside").collect()
 }
@@ -123,9 +123,9 @@ fn the_proxy_waits_for_a_port_that_becomes_free() {
 }
 
 /// Runs two containers through their whole lifecycle, from attaching them to removing the bridge.
-async fn lifecycle(publication: PublishMode) {
+async fn lifecycle(mode: PublishMode) {
     let directory = directory();
-    let network = network(&directory, publication);
+    let network = network(&directory, mode);
     network.prune(&[]).await.expect("nothing to prune");
     assert!(!is_on_host(BRIDGE), "pruning created the bridge");
 
@@ -138,9 +138,9 @@ async fn lifecycle(publication: PublishMode) {
     one.serve("one", 80, 5_353).await;
     two.serve("two", 80, 5_353).await;
 
-    reach(&one, &two, first.ip, publication).await;
+    assert_reachable(&one, &two, first.ip, mode).await;
     conflicts(&network).await;
-    if publication == PublishMode::Auto {
+    if mode == PublishMode::Auto {
         // Firewall rule sets commonly start with this command.
         let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
         assert!(flushed.expect("nft runs").success());
@@ -152,10 +152,10 @@ async fn lifecycle(publication: PublishMode) {
     assert!(host_http(LOCALHOST, 18_081).await.is_err(), "a detached task is still published");
     assert!(!is_on_host(&veth_name(BRIDGE, &task("two"))));
     drop(network);
-    restart(&directory, publication, &mut one, first.ip, &ports).await;
+    restart(&directory, mode, &mut one, first.ip, &ports).await;
 }
 
-async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publication: PublishMode) {
+async fn assert_reachable(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, mode: PublishMode) {
     let mut outside = NetnsProcess::outside().await;
     outside.serve("outside", 80, 53).await;
     for ip in [LOCALHOST, HOST_IP] {
@@ -165,7 +165,7 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
     }
     let response = outside.inside(|| http(HOST_IP, 18_080)).await.expect("from outside");
     assert_eq!(name_of(outside.inside(|| udp(HOST_IP, 15_353)).await), "one");
-    if publication == PublishMode::Auto {
+    if mode == PublishMode::Auto {
         // The program in the container sees the client's own address.
         assert_eq!(response, format!("one {OUTSIDE_IP}"));
     }
@@ -177,15 +177,15 @@ async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publicat
     }
     assert_eq!(name_of(two.inside(|| udp(HOST_IP, 15_353)).await), "one", "hairpin");
     assert_eq!(name_of(two.inside(move || http(first, 80)).await), "one", "directly");
-    if publication == PublishMode::Auto {
-        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("the way out");
+    if mode == PublishMode::Auto {
+        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
         assert_eq!(reply, format!("outside {HOST_IP}"));
     }
 }
 
 /// A failed attach reports the reason and leaves nothing behind.
 async fn conflicts(network: &Network) {
-    let before = bare_veths();
+    let before = task_veths();
     let (third, listener) =
         (NetnsProcess::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
     let result = network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
@@ -204,7 +204,7 @@ async fn conflicts(network: &Network) {
         matches!(result, Err(NetworkError::Namespace(NamespaceError::HostNamespace { .. }))),
         "{result:?}"
     );
-    assert_eq!(bare_veths(), before);
+    assert_eq!(task_veths(), before);
     drop(listener);
 }
 
@@ -212,17 +212,17 @@ async fn conflicts(network: &Network) {
 /// removed once the last task is gone.
 async fn restart(
     directory: &TempDir,
-    publication: PublishMode,
+    mode: PublishMode,
     one: &mut NetnsProcess,
     ip: Ipv4Addr,
     ports: &[PublishedPort],
 ) {
-    let network = network(directory, publication);
+    let network = network(directory, mode);
     let adopted = network.adopt(&task("one"), one.pid(), ports).await.expect("adopts");
     assert_eq!(adopted.ip, ip);
     network.prune(&[task("one")]).await.expect("prunes");
     assert_eq!(name_of(host_http(LOCALHOST, 18_080).await), "one");
-    assert!(!network.close().await.expect("looks"), "a task is still attached to the bridge");
+    assert!(!network.close().await.expect("checks for attached tasks"), "a task is still attached to the bridge");
 
     let third = NetnsProcess::start();
     let attached = network.attach(&task("three"), third.pid(), &[], None).await.expect("attaches");
@@ -230,7 +230,7 @@ async fn restart(
     one.kill();
     drop(third);
     network.prune(&[]).await.expect("prunes");
-    assert_eq!(bare_veths(), Vec::<String>::new());
+    assert_eq!(task_veths(), Vec::<String>::new());
     assert!(host_http(LOCALHOST, 18_080).await.is_err(), "a pruned task is still published");
     assert!(network.close().await.expect("closes"));
     assert!(!is_on_host(BRIDGE));
@@ -251,8 +251,8 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
         let remembered = std::fs::read_to_string(directory.path().join("subnet"));
         assert_eq!(remembered.expect("reads").trim(), subnet.to_string());
         assert_eq!(network.gateway().await, Some(Ipv4Addr::new(172, 31, 240, 1)));
-        let switch = |path: &str| std::fs::read_to_string(path).expect("reads").trim().to_string();
-        assert_eq!(switch("/proc/sys/net/ipv4/ip_forward"), "1");
+        let sysctl = |path: &str| std::fs::read_to_string(path).expect("reads").trim().to_string();
+        assert_eq!(sysctl("/proc/sys/net/ipv4/ip_forward"), "1");
 
         let config = NetworkConfig {
             bridge: "brtest1".to_string(),
@@ -281,7 +281,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         let network = network(&directory, PublishMode::Auto);
         let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
-        let share = Some(SubnetShare { number: 1, assigned: 3 });
+        let share = Some(SubnetAssignment { number: 1, assigned: 3 });
         let neighbor = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
         assert!(
@@ -299,7 +299,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         assert_ne!(first.ip, second.ip);
         // Without a default route the kernel would reject the connection even without our rule.
         let links = Netlink::open().expect("netlink");
-        links.set_default_route(OUTSIDE_IP).await.expect("a way out");
+        links.set_default_route(OUTSIDE_IP).await.expect("sets the default route");
         let remote_ip = Ipv4Addr::new(10, 228, 8, 2);
         for result in
             [two.inside(move || http(remote_ip, 80)).await, host_http(remote_ip, 80).await]
@@ -330,7 +330,7 @@ fn many_tasks_attach_and_detach_concurrently() {
         for detached in join_all(ids.iter().map(|id| network.detach(id))).await {
             detached.expect("detaches");
         }
-        assert_eq!(bare_veths(), [""; 0]);
+        assert_eq!(task_veths(), [""; 0]);
         assert!(network.close().await.expect("closes"));
     });
 }

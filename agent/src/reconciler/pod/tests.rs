@@ -146,9 +146,9 @@ async fn a_pod_that_never_ran_reports_every_container() {
         state.refuse = Some(TerminalStatus::error("container b: no such image"));
     });
     agent.assign(vec![pod("q", &["a", "b"])]).await;
-    let told_of = agent.until_state("q", TaskState::Error).await;
-    assert_eq!(told_of.message, "container b: no such image");
-    assert!(told_of.containers.iter().all(|c| c.state == TaskState::Error));
+    let failed_status = agent.until_state("q", TaskState::Error).await;
+    assert_eq!(failed_status.message, "container b: no such image");
+    assert!(failed_status.containers.iter().all(|c| c.state == TaskState::Error));
     agent.leave().await;
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 /// Monitors the checks and exits of a pod's containers.
 pub(in crate::reconciler) struct PodWatch {
     pod: Arc<Assignment>,
-    ends: watch::Receiver<PodExits>,
+    exits: watch::Receiver<PodExits>,
     members: Vec<Member>,
 }
 
@@ -34,7 +34,7 @@ impl PodWatch {
         gate: &Arc<Semaphore>,
         mut exits: watch::Receiver<PodExits>,
     ) -> Self {
-        let members = pod.spec.pod.iter().zip(parts_of(resumed, &pod)).map(|(task, resumed)| {
+        let members = pod.spec.pod.iter().zip(split_by_container(resumed, &pod)).map(|(task, resumed)| {
             let healthy = resumed.healthy;
             let container = Arc::new(member(&pod, task));
             let has_health = !container.spec.health_checks.is_empty();
@@ -46,7 +46,7 @@ impl PodWatch {
         if exits.borrow().exits.iter().any(Option::is_some) {
             exits.mark_changed();
         }
-        Self { pod, ends: exits, members }
+        Self { pod, exits, members }
     }
 
     /// Stops probing.
@@ -58,7 +58,7 @@ impl PodWatch {
     pub(in crate::reconciler) async fn next(&mut self) -> TaskEvent {
         let verdicts = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
         let verdict = tokio::select! {
-            Ok(()) = self.ends.changed() => None,
+            Ok(()) = self.exits.changed() => None,
             (verdict, at, _) = select_all(verdicts) => Some((at, verdict)),
         };
         match verdict {
@@ -75,7 +75,7 @@ impl PodWatch {
 
     /// Stops the checks of exited or stopping containers, so that their failures are not reported.
     fn handle_exits(&mut self) {
-        let exits = self.ends.borrow_and_update();
+        let exits = self.exits.borrow_and_update();
         for (member, exit) in self.members.iter_mut().zip(&exits.exits) {
             if exit.is_some() || exits.first_failure.is_some() {
                 member.checks.stop();
@@ -84,22 +84,22 @@ impl PodWatch {
     }
 
     fn status_event(&self) -> TaskEvent {
-        let exits = self.ends.borrow();
+        let exits = self.exits.borrow();
         let exit_statuses = container_statuses(&exits, &self.pod.spec.pod, None);
         let containers = self.pod.spec.pod.iter().zip(&self.members).zip(exit_statuses);
-        let containers = containers.map(|((task, member), exit_statuses)| {
-            let runs = || ContainerStatus {
+        let containers = containers.map(|((task, member), exit_status)| {
+            let running = || ContainerStatus {
                 name: task.name.clone(),
                 state: TaskState::Running,
                 message: String::new(),
                 healthy: None,
                 exit_code: None,
             };
-            ContainerStatus { healthy: member.healthy, ..exit_statuses.unwrap_or_else(runs) }
+            ContainerStatus { healthy: member.healthy, ..exit_status.unwrap_or_else(running) }
         });
         TaskEvent::Containers {
             containers: containers.collect(),
-            healthy: overall(&self.members, &exits),
+            healthy: pod_health(&self.members, &exits),
             probes: self.probes(),
         }
     }
@@ -118,10 +118,10 @@ impl PodWatch {
 
 /// Returns unhealthy if any running container is, and healthy if all running containers with health
 /// checks are.
-fn overall(members: &[Member], exits: &PodExits) -> Option<bool> {
-    let runs = members.iter().zip(&exits.exits).filter(|(_, exit)| exit.is_none());
+fn pod_health(members: &[Member], exits: &PodExits) -> Option<bool> {
+    let running = members.iter().zip(&exits.exits).filter(|(_, exit)| exit.is_none());
     let healths: Vec<Option<bool>> =
-        runs.filter(|(member, _)| member.has_health).map(|(member, _)| member.healthy).collect();
+        running.filter(|(m, _)| m.has_health).map(|(m, _)| m.healthy).collect();
     if healths.contains(&Some(false)) {
         return Some(false);
     }
@@ -129,7 +129,7 @@ fn overall(members: &[Member], exits: &PodExits) -> Option<bool> {
 }
 
 /// Splits the pod's saved probe state by container.
-fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckState> {
+fn split_by_container(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckState> {
     let mut reported = resumed.probes.clone().unwrap_or_default();
     let part = |task: &bramble_core::model::PodTask| {
         let spec = &task.spec;
@@ -141,7 +141,7 @@ fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckSt
             check: None,
         });
         let healthy = match &probes {
-            Some(reported) if !reported.health.is_empty() => overall_of(reported),
+            Some(reported) if !reported.health.is_empty() => container_health(reported),
             _ => None,
         };
         InitialCheckState { healthy, probes, running_since_ms: resumed.running_since_ms }
@@ -149,7 +149,7 @@ fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckSt
     pod.spec.pod.iter().map(part).collect()
 }
 
-fn overall_of(report: &ProbeReport) -> Option<bool> {
+fn container_health(report: &ProbeReport) -> Option<bool> {
     if report.health.iter().any(|health| health.alive == Some(false)) {
         return Some(false);
     }

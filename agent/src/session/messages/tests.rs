@@ -233,7 +233,7 @@ async fn a_lease_is_requested_when_needed_and_its_ttl_is_capped() {
     task.spec.disconnect.leased = true;
     leader.send_frame(set(2, Some(1), vec![task])).await;
     let lease_request = |message| match message {
-        ToMaster::Renew { requested_ms: asked_ms } => Some(asked_ms),
+        ToMaster::Renew { requested_ms } => Some(requested_ms),
         _ => None,
     };
     let first = leader.receive_until(lease_request).await;
@@ -262,14 +262,14 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
     leader.offer_at(0).await;
     let query = images.find_holders("x:1".into(), None);
     let responder = async {
-        let inquiry = leader.receive_until(|message| match message {
-            ToMaster::FindHolders { request_id: inquiry, reference, .. } if reference == "x:1" => {
-                Some(inquiry)
+        let request_id = leader.receive_until(|message| match message {
+            ToMaster::FindHolders { request_id, reference, .. } if reference == "x:1" => {
+                Some(request_id)
             }
             _ => None,
         });
-        let inquiry = inquiry.await;
-        leader.send_frame(ToAgent::Holders { request_id: inquiry, holders: vec![] }).await;
+        let request_id = request_id.await;
+        leader.send_frame(ToAgent::Holders { request_id, holders: vec![] }).await;
     };
     let (response, ()) = tokio::join!(query, responder);
     assert_eq!(response, Some(vec![]));

@@ -1,4 +1,4 @@
-//! `ca`: prints the CA certificate that clients must trust for HTTPS to apps.
+//! `ca`: prints the CA certificate that clients must trust to reach apps over HTTPS.
 
 use crate::client::{Client, fingerprint};
 use crate::commands::args::GlobalArgs;

@@ -46,7 +46,7 @@ struct PutArgs {
 struct RemoveArgs {
     /// Name of the secret
     name: String,
-    /// Allow removing the cluster's HTTPS CA, which invalidates all logins
+    /// Allow removing the cluster's HTTPS CA, which invalidates all login sessions
     #[arg(long)]
     force: bool,
 }

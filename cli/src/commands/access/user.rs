@@ -37,7 +37,7 @@ enum UserCommand {
     ///
     /// Without the admin role, only your own user is listed.
     Ls,
-    /// Change a password and revoke the user's logins
+    /// Change a password and revoke the user's login sessions
     ///
     /// Changing your own password requires the current one. With piped input, the first line is the
     /// new password and the second is the current one.
@@ -59,6 +59,7 @@ struct AddArgs {
     name: String,
     /// Roles: `view`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
     /// [default for a new user: view]
+    #[arg(value_name = "ROLES")]
     rights: Vec<String>,
     /// Allow token authentication only, and remove any existing password
     #[arg(long)]
@@ -90,7 +91,7 @@ struct TokenArgs {
     /// Lifetime in days [default: no expiry]
     #[arg(long)]
     days: Option<u32>,
-    /// Prompt for your password, so that the token can outlive your login
+    /// Prompt for your password, so that the token does not expire with your login session
     #[arg(long)]
     confirm_password: bool,
 }

@@ -43,7 +43,7 @@ pub enum JobCommand {
         #[arg(value_parser = crate::commands::args::name)]
         job: String,
         /// Only show runs whose state, node, message or time contains this text
-        #[arg(value_name = "WORD")]
+        #[arg(value_name = "FILTER")]
         filter: Option<String>,
     },
     /// Print the output of a job's latest run

@@ -39,7 +39,8 @@ struct SetArgs {
     /// Attributes to set, as NAME=VALUE
     #[arg(value_parser = attribute)]
     attributes: Vec<(String, String)>,
-    /// Only run apps that have or accept this role (repeatable). `*` allows all apps
+    /// Reserve the agent for apps that have or accept this resource role (repeatable). `*` allows
+    /// all apps
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
 }

@@ -29,7 +29,7 @@ enum OsCommand {
     ///
     /// The image is written to each node's inactive slot, then the node is drained and rebooted
     /// into it. Once the node is healthy, the image is confirmed and the node is undrained. The
-    /// update moves on when apps that stopped with the node are running again.
+    /// next node is updated once the apps that the reboot interrupted are running again.
     ///
     /// A node that does not come back reverts to its old image automatically, and the update stops.
     /// Run the command again to resume. Ctrl-C stops the update gracefully; losing the terminal

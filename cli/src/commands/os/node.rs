@@ -349,7 +349,7 @@ impl NodeUpdate<'_> {
         false
     }
 
-    /// Waits until the apps that stopped with the node have recovered, because their other
+    /// Waits until the apps that the reboot interrupted have recovered, because their other
     /// instances may be on the next node to reboot.
     async fn wait_for_apps(
         &self,

@@ -16,6 +16,11 @@ use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The value of `--tail all`.
+const TAIL_ALL: u32 = u32::MAX;
+/// A reconnect can resume at a byte offset only up to here. A longer log may have been rotated, which
+/// shifts its offsets.
+const RESUME_BYTES_MAX: usize = 4 << 20;
 /// Number of instance ID characters shown in a line prefix.
 const INSTANCE_CHARS: usize = 6;
 
@@ -59,7 +64,7 @@ fn now() -> Time {
 
 fn parse_tail(text: &str) -> Result<u32, String> {
     match text {
-        "all" => Ok(u32::MAX),
+        "all" => Ok(TAIL_ALL),
         _ => text.parse().map_err(|_| "expected a number of lines or `all`".into()),
     }
 }
@@ -112,7 +117,8 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     let mut reading = JoinSet::new();
     let mut first: Vec<Source> =
         known.iter().flat_map(|task| sources(&args, task, several)).collect();
-    if !several {
+    // A follower stays with the task ID, so that a reconnect cannot resume in a replacement task.
+    if known.is_empty() || !(several || args.follow) {
         // Use the name as given, because it may refer to a task that has exited.
         first = sources(&args, args.task.trim_start_matches('/'), false);
     }
@@ -187,9 +193,8 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     );
     let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
     let path = format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default());
-    let first = args.tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
-    // With --tail the byte offset is unknown, so a reconnect resumes at the end.
-    let later = if args.tail.is_some() { format!("{path}&tail=0") } else { path };
+    let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
+    let first = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
     let mut body = open(&client, &first).await?;
     let mut lines = LinePrefixer::new(source.prefix);
     // Bytes printed so far, and bytes to skip after a reconnect.
@@ -200,11 +205,14 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
             Err(error) if !args.follow => return Err(error).context("log stream interrupted"),
             // The leader changed or the node is restarting.
             Err(_) => {
-                if args.tail.is_some() {
+                // Without a reliable byte offset, resume at the end.
+                let at_end = tail.is_some() || printed > RESUME_BYTES_MAX;
+                if at_end {
                     note!("log stream of {} interrupted; some lines may be missing", source.task);
                 }
-                body = with_retries(|| open(&client, &later)).await?;
-                skip_bytes = if args.tail.is_some() { 0 } else { printed };
+                let path = if at_end { format!("{path}&tail=0") } else { path.clone() };
+                body = with_retries(|| open(&client, &path)).await?;
+                skip_bytes = if at_end { 0 } else { printed };
                 continue;
             }
         };

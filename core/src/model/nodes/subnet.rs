@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// An agent's share of the cluster's container address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SubnetShare {
+pub struct SubnetAssignment {
     /// The zero-based subnet index, unique per agent.
     pub number: u16,
     /// The number of subnets allocated so far. Any lower index may belong to another agent.
@@ -17,10 +17,10 @@ pub struct SubnetShare {
 impl State {
     /// Returns an agent's subnet; `None` if the agent has not registered since subnets were
     /// introduced.
-    pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetShare> {
+    pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetAssignment> {
         let number = *self.subnets.get(agent_id)?;
         let allocated = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
-        Some(SubnetShare { number, assigned: allocated })
+        Some(SubnetAssignment { number, assigned: allocated })
     }
 
     /// Allocates the lowest free subnet to an agent, unless it already has one.

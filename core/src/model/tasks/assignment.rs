@@ -2,7 +2,7 @@
 
 use crate::model::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
-    ReadinessCheck, Resources, SubnetShare, TaskDevice, TaskId, TaskSecret, Time, Volume, VolumeId,
+    ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret, Time, Volume, VolumeId,
     VolumeMode,
 };
 use serde::{Deserialize, Serialize};
@@ -75,7 +75,7 @@ pub struct TaskSpec {
     pub probe_early: bool,
     /// The address range of the containers on the agent.
     #[serde(default)]
-    pub subnet: Option<SubnetShare>,
+    pub subnet: Option<SubnetAssignment>,
 }
 
 impl TaskSpec {

@@ -58,7 +58,7 @@ fn note(app: &str) -> EventBody {
     EventBody::AppTerminated { app_id: app.into() }
 }
 
-struct Bench {
+struct TestCluster {
     hub: Arc<Hub>,
     store: Arc<Store>,
     stop: CancellationToken,
@@ -66,15 +66,15 @@ struct Bench {
     url: String,
 }
 
-impl Bench {
-    async fn start() -> Bench {
+impl TestCluster {
+    async fn start() -> TestCluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/hook", listener.local_addr().unwrap());
         let store = Arc::new(Store::new(State::default()));
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let stop = CancellationToken::new();
         tokio::spawn(deliver(hub.clone(), store.clone(), stop.clone()));
-        Bench { hub, store, stop, listener, url }
+        TestCluster { hub, store, stop, listener, url }
     }
 
     fn subscribe(&self, url: &str) {
@@ -91,7 +91,7 @@ impl Bench {
 
 #[tokio::test]
 async fn events_are_posted_in_order_whatever_the_response() {
-    let bench = Bench::start().await;
+    let bench = TestCluster::start().await;
     bench.subscribe(&bench.url);
     bench.listening(1).await;
     bench.hub.publish(note("/1"));
@@ -110,7 +110,7 @@ async fn events_are_posted_in_order_whatever_the_response() {
 
 #[tokio::test]
 async fn a_dead_receiver_is_retried_without_blocking_others() {
-    let bench = Bench::start().await;
+    let bench = TestCluster::start().await;
     // The port is bound, but not listening yet.
     let dead = TcpSocket::new_v4().unwrap();
     dead.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
@@ -131,7 +131,7 @@ async fn a_dead_receiver_is_retried_without_blocking_others() {
 
 #[tokio::test]
 async fn callbacks_do_not_count_as_streams() {
-    let bench = Bench::start().await;
+    let bench = TestCluster::start().await;
     bench.subscribe(&bench.url);
     bench.listening(1).await;
     let cut = CancellationToken::new();

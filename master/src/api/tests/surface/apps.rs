@@ -1,4 +1,4 @@
-//! Section 2.1: `/v2/apps` and the paths below an app.
+//! Marathon's API contract, section 2.1: `/v2/apps` and the paths below an app.
 
 use super::*;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Sections 3 to 5: app fields, legacy forms and limits, as seen by a client.
+//! Marathon's API contract, sections 3 to 5: app fields, legacy forms and limits, as seen by a
+//! client.
 
 use super::*;
 use serde_json::json;

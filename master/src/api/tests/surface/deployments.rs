@@ -1,4 +1,4 @@
-//! Section 2.4: `/v2/deployments`.
+//! Marathon's API contract, section 2.4: `/v2/deployments`.
 
 use super::*;
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! Sections 3 and 3.2: rarely used validation rules, each with accepted values and with rejected
-//! values and their error paths.
+//! Marathon's API contract, sections 3 and 3.2: rarely used validation rules, each with accepted
+//! values and with rejected values and their error paths.
 
 use super::definition::{docker, made, refused};
 use super::table;

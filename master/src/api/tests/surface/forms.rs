@@ -1,4 +1,5 @@
-//! Section 1: headers, formats, methods and errors that are the same everywhere.
+//! Marathon's API contract, section 1: headers, formats, methods and errors that are the same
+//! everywhere.
 
 use super::*;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Section 2.3: `/v2/groups`.
+//! Marathon's API contract, section 2.3: `/v2/groups`.
 
 use super::*;
 use serde_json::json;

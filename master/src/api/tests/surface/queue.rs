@@ -1,4 +1,4 @@
-//! Section 2.5: `/v2/queue`.
+//! Marathon's API contract, section 2.5: `/v2/queue`.
 
 use super::*;
 use serde_json::json;

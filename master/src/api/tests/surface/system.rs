@@ -1,4 +1,5 @@
-//! Section 2.6: info, leader, ping, metrics, logging, plugins, artifacts and the web UI.
+//! Marathon's API contract, section 2.6: info, leader, ping, metrics, logging, plugins, artifacts
+//! and the web UI.
 
 use super::*;
 use crate::log_levels::LogLevel;

@@ -1,4 +1,4 @@
-//! Sections 2.1 and 2.2: tasks, as JSON and as text, and killing them.
+//! Marathon's API contract, sections 2.1 and 2.2: tasks, as JSON and as text, and killing them.
 
 use super::*;
 use serde_json::json;
@@ -27,7 +27,7 @@ async fn get_v2_tasks() {
         count("in any case", "?status=Running", 3),
         count("in brackets", "?status%5B%5D=STAGING", 0),
         count("both", "?status=staging&status=running", 3),
-        count("others do not count", "?status=failed", 3),
+        count("other status filters are ignored", "?status=failed", 3),
         line("with service ports", "GET /v2/tasks", 200)
             .keys("/tasks/0", TASK)
             .is("/tasks/0/healthCheckResults", json!([])),
@@ -178,7 +178,7 @@ async fn post_v2_tasks_delete() {
         kill("wipe", "?wipe=True", 200).body(ids(&[WEB_ONE])).has("/tasks/0"),
         kill("scale", "?scale=true", 200).body(ids(&[WEB_ONE])).deploys(),
         kill("scale and wipe", "?scale=true&wipe=true", 400).body(ids(&[WEB_ONE])).message(BOTH),
-        kill("no id at all", "", 400).body(ids(&["x"])).part("Invalid task id 'x'. ["),
+        kill("a malformed task id", "", 400).body(ids(&["x"])).part("Invalid task id 'x'. ["),
         kill("no ids", "", 422).body("{}").part("error.path.missing"),
         kill("not text", "", 422).body(r#"{"ids":[1]}"#).part(r#""path":"/ids(0)""#),
         kill("broken", "", 400).body("{").part(r#"{"message":"Invalid JSON","details":""#),
