@@ -248,7 +248,7 @@ impl Agent {
             endpoint: OnceLock::new(),
         });
         let peers = Arc::new(peers.with_local_requests(node_id.clone(), Arc::clone(&streams)));
-        let reach = watch::Sender::default();
+        let advertised_address = watch::Sender::default();
         Ok(Agent {
             record,
             reconciler,
@@ -259,7 +259,7 @@ impl Agent {
             watcher,
             advertised,
             withheld,
-            reach,
+            reach: advertised_address,
             gateway,
             executable: config.executable,
         })
@@ -293,23 +293,23 @@ impl Agent {
             watcher,
             advertised,
             withheld,
-            reach,
+            reach: advertised_address,
             gateway,
             executable,
             ..
         } = self;
-        let leading = gateway.clone().supervise(
+        let gateway_task = gateway.clone().supervise(
             executable,
             HostState {
-                reach: reach.subscribe(),
+                reach: advertised_address.subscribe(),
                 allocated: reconciling.allocated.clone(),
                 published: network.published(),
                 runtime: streams.runtime.clone(),
             },
         );
-        let (leading, last) = (tokio::spawn(leading), gateway.clone());
+        let (gateway_task, last) = (tokio::spawn(gateway_task), gateway.clone());
         let hardware = watcher.watch();
-        let following = tokio::spawn(follow_devices(hardware.clone(), reconciling.clone()));
+        let device_task = tokio::spawn(follow_devices(hardware.clone(), reconciling.clone()));
         let monitor = HostMonitor {
             network,
             gateway: gateway.clone(),
@@ -338,7 +338,7 @@ impl Agent {
             directory,
             withheld,
             advertised,
-            reach,
+            reach: advertised_address,
             gateway,
         };
         // The session runs in its own async task, so that neither it nor the reconciler delays the
@@ -348,13 +348,13 @@ impl Agent {
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
         }
-        leading.abort();
+        gateway_task.abort();
         last.save();
         watching.abort();
         tidying.abort();
         monitoring.abort();
         metering.abort();
-        following.abort();
+        device_task.abort();
     }
 
     /// Stops every task on a node whose agent is not running (`bramble down` after Ctrl-C). Returns
@@ -442,28 +442,28 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::Privileged, config.allow_privileged),
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
-    let forbidden = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
-    Withheld { ports: config.own_ports.clone(), denied: forbidden }
+    let denied = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
+    Withheld { ports: config.own_ports.clone(), denied }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.
 fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool), AgentError> {
-    let found = inventory::measure(&config.data_dir, &config.resources)?;
+    let detected = inventory::measure(&config.data_dir, &config.resources)?;
     let mut attributes = config.attributes.clone();
-    if !found.memory_cgroup {
+    if !detected.memory_cgroup {
         let (name, value) = ATTRIBUTE_NO_MEMORY_CGROUP;
         attributes.entry(name.into()).or_insert_with(|| value.into());
     }
     let record = AgentRecord {
         id: node_id.agent(),
         name: config.name.clone(),
-        total: found.total,
-        ports: found.ports,
+        total: detected.total,
+        ports: detected.ports,
         attributes,
         reachable: true,
         reach: <_>::default(),
     };
-    Ok((record, found.memory_cgroup))
+    Ok((record, detected.memory_cgroup))
 }
 
 #[cfg(test)]

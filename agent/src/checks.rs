@@ -73,10 +73,10 @@ impl Checks {
         resumed: InitialCheckState,
         gate: Arc<Semaphore>,
     ) -> Self {
-        let (found, results) = mpsc::channel(RESULTS_MAX);
+        let (sender, results) = mpsc::channel(RESULTS_MAX);
         let mut checks = Self::resume(&assignment.spec, resumed, results);
         let ready: Vec<bool> = checks.reported.readiness.iter().map(|r| r.ready).collect();
-        let prober = Prober { driver, assignment, ip, permits: gate, results: found };
+        let prober = Prober { driver, assignment, ip, permits: gate, results: sender };
         prober.spawn_all(&ready, &mut checks.probing);
         checks
     }
@@ -125,18 +125,18 @@ impl Checks {
     /// Waits for the next event. Never resolves if the task has no checks. Cancel-safe.
     pub async fn next(&mut self) -> CheckEvent {
         loop {
-            let Some(found) = self.results.recv().await else {
+            let Some(result) = self.results.recv().await else {
                 return std::future::pending().await;
             };
             let running_ms = uptime_ms().saturating_sub(self.running_since_ms);
-            if let Some(verdict) = self.count(found, running_ms) {
-                return verdict;
+            if let Some(event) = self.count(result, running_ms) {
+                return event;
             }
         }
     }
 
-    fn count(&mut self, found: ProbeResult, running_ms: u64) -> Option<CheckEvent> {
-        let changed = match found {
+    fn count(&mut self, probe_result: ProbeResult, running_ms: u64) -> Option<CheckEvent> {
+        let changed = match probe_result {
             ProbeResult::Health(index, outcome) => {
                 match self.count_health(index, outcome, running_ms) {
                     None => return Some(CheckEvent::Kill),
@@ -189,9 +189,9 @@ fn initial_report(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
 }
 
 /// Ignores a change to the body only, because the body may contain a timestamp.
-fn readiness_changed(reported: &ReadinessResult, found: &ReadinessResult) -> bool {
+fn readiness_changed(reported: &ReadinessResult, current: &ReadinessResult) -> bool {
     let status = |result: &ReadinessResult| result.last_response.as_ref().map(|r| r.status);
-    reported.ready != found.ready || status(reported) != status(found)
+    reported.ready != current.ready || status(reported) != status(current)
 }
 
 #[cfg(test)]

@@ -10,17 +10,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// replaced, and the master gives up on a task that reports no progress.
 const POLLS_MAX: u32 = 30;
 
-/// Reports why `what` cannot be downloaded, then waits until the clock reaches `valid_from` (Unix
+/// Reports why `subject` cannot be downloaded, then waits until the clock reaches `valid_from` (Unix
 /// seconds) or it is time to retry.
 pub(crate) async fn wait_for_clock(
     valid_from: u64,
-    what: &str,
+    subject: &str,
     progress: &(dyn Fn(String) + Send + Sync),
 ) {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let date = |seconds: u64| timestamp::format(Time(seconds.saturating_mul(1000)));
     progress(format!(
-        "{what}: waiting for the system clock to be set. It reads {}, but the server's certificate \
+        "{subject}: waiting for the system clock to be set. It reads {}, but the server's certificate \
          is valid from {}. Check that the node can reach an NTP server",
         date(now()),
         date(valid_from)

@@ -232,9 +232,9 @@ impl Driver for ContainerDriver {
 
     async fn last_output(&self, task_id: &TaskId) -> String {
         let Ok(sandbox) = self.sandboxes.sandbox(task_id) else { return String::new() };
-        let read = tokio::task::spawn_blocking(move || read_last_output(&sandbox)).await;
+        let result = tokio::task::spawn_blocking(move || read_last_output(&sandbox)).await;
         // If the output cannot be read, the exit is reported without it.
-        read.ok().and_then(Result::ok).unwrap_or_default()
+        result.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     async fn sweep(&self, keep: BTreeSet<TaskId>) {
@@ -341,13 +341,13 @@ impl ContainerDriver {
         let claimed = self.claims.claim(&assignment.task_id, requested);
         claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
         let hardware = self.hardware.borrow().clone();
-        let found = requested.iter().map(|device| match hardware.device(&device.held.key) {
+        let devices = requested.iter().map(|device| match hardware.device(&device.held.key) {
             Some(local) => {
                 Ok(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() })
             }
             None => Err(TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id))),
         });
-        found.collect()
+        devices.collect()
     }
 
     /// Creates one container, not yet connected to the bridge; leaves nothing behind if that fails.
@@ -435,8 +435,9 @@ impl ContainerDriver {
         handle: &TaskHandle,
         ports: &[PublishedPort],
     ) -> Result<Ipv4Addr, TerminalStatus> {
-        let (task_id, share) = (&owner.task_id, owner.spec.subnet);
-        let attached = self.network.attach(task_id, handle.init().pid, ports, share).await;
+        let (task_id, subnet_assignment) = (&owner.task_id, owner.spec.subnet);
+        let attached =
+            self.network.attach(task_id, handle.init().pid, ports, subnet_assignment).await;
         Ok(attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip)
     }
 
@@ -472,11 +473,11 @@ impl ContainerDriver {
 /// Returns the last lines of a sandbox's `stderr`.
 fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_LINES))?;
-    let (mut output, mut read) = (Vec::new(), reader.read()?);
-    while !read.is_empty() {
-        output.extend_from_slice(&read);
+    let (mut output, mut chunk) = (Vec::new(), reader.read()?);
+    while !chunk.is_empty() {
+        output.extend_from_slice(&chunk);
         output.drain(..output.len().saturating_sub(LAST_BYTES_MAX));
-        read = reader.read()?;
+        chunk = reader.read()?;
     }
     Ok(String::from_utf8_lossy(&output).trim().to_string())
 }

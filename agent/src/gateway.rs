@@ -105,7 +105,12 @@ impl Gateway {
     pub fn open(config: &AgentConfig, data: &Path, node: &NodeKey) -> Gateway {
         let nft_table = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
         let (dns_access, services) = (config.dns_access, config.service_ports);
-        Self::new(config.run_dir.clone(), (dns_access, services), nft_table, GatewayCache::new(data, node))
+        Self::new(
+            config.run_dir.clone(),
+            (dns_access, services),
+            nft_table,
+            GatewayCache::new(data, node),
+        )
     }
 
     fn new(
@@ -189,11 +194,9 @@ impl Gateway {
         }
         self.serve_bridge(address, prefix);
         let (mut dns, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
-        let settled =
-            dns.wait_for(|dns| dns.at.contains(&ip) || dns.in_use.contains(&ip));
+        let settled = dns.wait_for(|dns| dns.at.contains(&ip) || dns.in_use.contains(&ip));
         let settled = timeout(READY_TIMEOUT, settled).await;
-        let listening =
-            settled.is_ok_and(|settled| settled.is_ok_and(|dns| dns.at.contains(&ip)));
+        let listening = settled.is_ok_and(|settled| settled.is_ok_and(|dns| dns.at.contains(&ip)));
         listening.then_some(address)
     }
 
@@ -271,7 +274,7 @@ impl Gateway {
 
     /// Sends every configuration change to the gateway until it exits.
     async fn send_updates(&self, stream: UnixStream, host: &mut HostState) -> io::Result<()> {
-        let HostState { reach, allocated, published, runtime } = host;
+        let HostState { reach: advertised_address, allocated, published, runtime } = host;
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
@@ -304,8 +307,10 @@ impl Gateway {
                     }
                 };
                 let in_use_now = in_use.iter().copied().collect();
-                self.dns_listeners
-                    .send_replace(DnsListeners { at: at.into_iter().collect(), in_use: in_use_now });
+                self.dns_listeners.send_replace(DnsListeners {
+                    at: at.into_iter().collect(),
+                    in_use: in_use_now,
+                });
                 if in_use != last_in_use && !in_use.is_empty() {
                     tracing::info!(addresses = ?in_use, "port 53 is in use by another process, not serving DNS on these \
                          addresses");
@@ -329,7 +334,7 @@ impl Gateway {
             }
             sent_table = Some(latest);
             let host_config = self.host_config(
-                &reach.borrow_and_update(),
+                &advertised_address.borrow_and_update(),
                 &allocated.borrow_and_update(),
                 &published.borrow_and_update(),
             );
@@ -347,10 +352,13 @@ impl Gateway {
             let yields = allocated.borrow_and_update().ports.contains(&DNS_PORT);
             self.yields_dns_port.send_replace(yields);
             let (subnet, node_ip) =
-                (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
+                (*bridge.borrow_and_update(), advertised_address.borrow_and_update().ip.clone());
             let dns_disabled = yields || self.dns_access == DnsAccess::Off;
-            let listeners =
-                if dns_disabled { Vec::new() } else { dns_addresses(self.dns_access, subnet, &node_ip) };
+            let listeners = if dns_disabled {
+                Vec::new()
+            } else {
+                dns_addresses(self.dns_access, subnet, &node_ip)
+            };
             if sent_listeners.as_ref() != Some(&listeners) {
                 let message = ToGateway::DnsListeners(listeners.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
@@ -361,7 +369,7 @@ impl Gateway {
                 Ok(()) = table.changed() => {}
                 Ok(()) = bridge.changed() => {}
                 Ok(()) = certificates.changed() => certificates.mark_changed(),
-                Ok(()) = reach.changed() => {}
+                Ok(()) = advertised_address.changed() => {}
                 Ok(()) = allocated.changed() => {}
                 Ok(()) = published.changed() => {}
             }
@@ -370,7 +378,7 @@ impl Gateway {
 
     fn host_config(
         &self,
-        reach: &AdvertisedAddress,
+        advertised_address: &AdvertisedAddress,
         allocated: &Allocated,
         published: &PortMaps,
     ) -> NodeNetwork {
@@ -384,7 +392,7 @@ impl Gateway {
         NodeNetwork {
             services: (self.services != PortExposure::Nobody).then(|| self.nft_table.clone()),
             open_to: self.services,
-            reach: reach.ip.parse().ok(),
+            reach: advertised_address.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
             published: published.collect(),
             task_ports: allocated,
@@ -432,12 +440,16 @@ fn nft_identifier(name: &str) -> String {
 
 /// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
 /// allowed, can resolve only cluster names.
-fn dns_addresses(access: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
+fn dns_addresses(
+    access: DnsAccess,
+    bridge: Option<(Ipv4Addr, u8)>,
+    advertised_ip: &str,
+) -> Vec<DnsListener> {
     let local_listener =
         |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Subnet(prefix) };
     let mut listeners = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
     listeners.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
-    let node_ip = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
+    let node_ip = advertised_ip.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
     let node_ip = node_ip.filter(|_| access == DnsAccess::Network);
     listeners.extend(node_ip.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
     listeners
@@ -447,8 +459,8 @@ fn dns_addresses(access: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str)
 fn peer_runs_binary(stream: &UnixStream, executable: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).ok().map(|file: Metadata| (file.dev(), file.ino()));
     let Some(pid) = stream.peer_cred().ok().and_then(|peer| peer.pid()) else { return false };
-    let theirs = file(&PathBuf::from(format!("/proc/{pid}/exe")));
-    theirs.is_some() && theirs == file(executable)
+    let peer_binary = file(&PathBuf::from(format!("/proc/{pid}/exe")));
+    peer_binary.is_some() && peer_binary == file(executable)
 }
 
 #[cfg(test)]
@@ -465,7 +477,11 @@ mod tests {
         for (number, expected) in [(5, true), (0, false), (6, true)] {
             gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
             assert_eq!(*ack_required.borrow(), expected, "{number}");
-            assert_ne!(gateway.table.borrow().number, 0, "number 0 is reserved for the cached table");
+            assert_ne!(
+                gateway.table.borrow().number,
+                0,
+                "number 0 is reserved for the cached table"
+            );
         }
         gateway.begin_session();
         assert!(!*ack_required.borrow());
@@ -474,16 +490,16 @@ mod tests {
     #[test]
     fn other_hosts_can_query_dns_only_when_allowed() {
         let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
-        let listeners = |access, reach| -> Vec<(String, bool)> {
-            let listeners = dns_addresses(access, bridge, reach).into_iter();
+        let listeners = |access, advertised_ip| -> Vec<(String, bool)> {
+            let listeners = dns_addresses(access, bridge, advertised_ip).into_iter();
             listeners.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
         };
         let local = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
         let lan = [&local[..], &[("192.168.1.5".to_string(), false)]].concat();
         assert_eq!(listeners(DnsAccess::Network, "192.168.1.5"), lan);
         assert_eq!(listeners(DnsAccess::Local, "192.168.1.5"), local);
-        for reach in ["", "127.0.0.1", "pi.lan"] {
-            assert_eq!(listeners(DnsAccess::Network, reach), local, "{reach}");
+        for advertised_ip in ["", "127.0.0.1", "pi.lan"] {
+            assert_eq!(listeners(DnsAccess::Network, advertised_ip), local, "{advertised_ip}");
         }
     }
 }

@@ -44,9 +44,9 @@ impl HostMonitor {
         let alert = |kind, detail| HostAlert { kind, detail, command: String::new() };
         let missing = self.volumes.missing().into_iter();
         let missing = missing.map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
-        let lost = self.allocated.borrow().generation == 0 && self.damaged_ledger.exists();
+        let ledger_lost = self.allocated.borrow().generation == 0 && self.damaged_ledger.exists();
         let path = self.damaged_ledger.display().to_string();
-        missing.chain(lost.then(|| alert(HostAlertKind::LedgerLost, path))).collect()
+        missing.chain(ledger_lost.then(|| alert(HostAlertKind::LedgerLost, path))).collect()
     }
 
     async fn check_host(&self) {

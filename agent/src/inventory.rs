@@ -78,9 +78,9 @@ pub fn measure(
     })
 }
 
-/// Returns `total` minus the system reservation: a quarter of `total`, capped at `kept_max`.
-fn allocatable(total: u64, kept_max: u64) -> u64 {
-    total - (total / 4).min(kept_max)
+/// Returns `total` minus the system reservation: a quarter of `total`, capped at `reserved_max`.
+fn allocatable(total: u64, reserved_max: u64) -> u64 {
+    total - (total / 4).min(reserved_max)
 }
 
 fn cores_milli() -> u64 {
@@ -103,9 +103,9 @@ fn total_memory(path: &Path) -> Result<u64, InventoryError> {
 #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
 fn total_disk(path: &Path) -> Result<u64, InventoryError> {
     // Use the total size, not the free space, so that the offer is stable across restarts.
-    let found = nix::sys::statvfs::statvfs(path)
+    let stats = nix::sys::statvfs::statvfs(path)
         .map_err(|source| InventoryError::FileSystem { path: path.to_path_buf(), source })?;
-    Ok((found.blocks() as u64).saturating_mul(found.fragment_size() as u64))
+    Ok((stats.blocks() as u64).saturating_mul(stats.fragment_size() as u64))
 }
 
 /// Returns whether a memory controller is available in cgroup v2 or v1.
@@ -139,20 +139,23 @@ mod tests {
     #[test]
     fn measures_the_host_and_applies_overrides() {
         let directory = tempfile::tempdir().unwrap();
-        let found = measure(directory.path(), &ResourceOverrides::default()).unwrap();
-        assert!(found.total.cpus_milli >= 1000);
-        assert!(found.total.mem_bytes > 0);
-        assert!(found.total.disk_bytes > 0);
-        assert_eq!(found.ports, vec![PORTS_DEFAULT]);
+        let inventory = measure(directory.path(), &ResourceOverrides::default()).unwrap();
+        assert!(inventory.total.cpus_milli >= 1000);
+        assert!(inventory.total.mem_bytes > 0);
+        assert!(inventory.total.disk_bytes > 0);
+        assert_eq!(inventory.ports, vec![PORTS_DEFAULT]);
         let overrides = parse_resources("cpus:0.5;mem:64;disk:10;gpus:1;ports:[5-6]").unwrap();
-        let found = measure(Path::new("/nonexistent"), &overrides).unwrap();
+        let inventory = measure(Path::new("/nonexistent"), &overrides).unwrap();
         let total = Resources {
             cpus_milli: 500,
             mem_bytes: 64 * BYTES_PER_MIB,
             disk_bytes: 10 * BYTES_PER_MIB,
             gpus: 1,
         };
-        assert_eq!((found.total, found.ports), (total, vec![PortRange { begin: 5, end: 6 }]));
+        assert_eq!(
+            (inventory.total, inventory.ports),
+            (total, vec![PortRange { begin: 5, end: 6 }])
+        );
     }
 
     #[test]

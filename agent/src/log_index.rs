@@ -91,7 +91,7 @@ impl IndexReader {
 
     /// Returns the offset of the first line that was written at or after `time`.
     pub fn first_line_since(&self, time: Time) -> Option<u64> {
-        let index = self.partition_point(|(_, written)| written < time);
+        let index = self.partition_point(|(_, written_at)| written_at < time);
         read_entry(&self.file, index).map(|(offset, _)| offset)
     }
 
@@ -151,7 +151,11 @@ mod tests {
     use tempfile::NamedTempFile;
 
     fn writer(file: &NamedTempFile, inode: u64) -> IndexWriter {
-        IndexWriter::new(File::options().read(true).append(true).open(file).unwrap(), inode, u64::MAX)
+        IndexWriter::new(
+            File::options().read(true).append(true).open(file).unwrap(),
+            inode,
+            u64::MAX,
+        )
     }
 
     fn reader(file: &NamedTempFile, inode: u64) -> Option<IndexReader> {
@@ -185,7 +189,11 @@ mod tests {
         for (offset, ms) in [(0, 1), (50, 2), (50, 3), (45, 4)] {
             index.record(offset, Time(ms));
         }
-        assert_eq!(reader(&file, 7).unwrap().time_of(0), Some(Time(1)), "failed writes erase nothing");
+        assert_eq!(
+            reader(&file, 7).unwrap().time_of(0),
+            Some(Time(1)),
+            "failed writes erase nothing"
+        );
         index.reset();
         index.record(0, Time(3));
         assert_eq!(reader(&file, 7).unwrap().time_of(60), Some(Time(3)));

@@ -88,7 +88,7 @@ impl Sandboxes {
     /// An I/O error occurs.
     pub fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, SandboxError> {
         let sandboxes = data_dir.join("sandboxes");
-        let mut work = data_dir.join("work");
+        let mut work_dir = data_dir.join("work");
         // The data directory is on overlayfs, for example on a read-only SD card with an in-memory
         // upper layer as set up by `raspi-config`. The kernel does not accept an upper layer on
         // another overlay.
@@ -98,11 +98,11 @@ impl Sandboxes {
                 "the data directory is on overlayfs, so containers will write to memory. \
                  Put --data-dir on its own partition"
             );
-            work = run_dir.join("work");
+            work_dir = run_dir.join("work");
         }
         create(&sandboxes, MODE_PRIVATE)?;
-        create(&work, MODE_PRIVATE)?;
-        Ok(Self { sandboxes, work, created_at: Arc::default() })
+        create(&work_dir, MODE_PRIVATE)?;
+        Ok(Self { sandboxes, work: work_dir, created_at: Arc::default() })
     }
 
     /// Returns the path of a task's sandbox, whether or not it exists.
@@ -119,14 +119,14 @@ impl Sandboxes {
     /// An I/O error occurs.
     pub fn create(&self, id: &TaskId) -> Result<(PathBuf, PathBuf), SandboxError> {
         let name = file_name(id)?;
-        let (sandbox, work) = (self.sandboxes.join(name), self.work.join(name));
+        let (sandbox, work_dir) = (self.sandboxes.join(name), self.work.join(name));
         self.created_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .insert(id.clone(), Instant::now());
         create(&sandbox, MODE_SANDBOX)?;
-        create(&work, MODE_PRIVATE)?;
-        Ok((sandbox, work))
+        create(&work_dir, MODE_PRIVATE)?;
+        Ok((sandbox, work_dir))
     }
 
     /// Creates an empty directory in the pod's sandbox for its containers to share.
@@ -276,8 +276,8 @@ pub(crate) fn bytes_in(path: &Path) -> u64 {
         let Ok(entries) = std::fs::read_dir(&directory) else { continue };
         for entry in entries.flatten() {
             match entry.metadata() {
-                Ok(found) if found.is_dir() => directories.push(entry.path()),
-                Ok(found) => bytes = bytes.saturating_add(blocks(&found)),
+                Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
+                Ok(metadata) => bytes = bytes.saturating_add(blocks(&metadata)),
                 Err(_) => {}
             }
         }
@@ -286,9 +286,9 @@ pub(crate) fn bytes_in(path: &Path) -> u64 {
 }
 
 /// Returns the allocated bytes, since a sparse file's apparent size can be terabytes.
-fn blocks(found: &Metadata) -> u64 {
+fn blocks(metadata: &Metadata) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    found.blocks().saturating_mul(512)
+    metadata.blocks().saturating_mul(512)
 }
 
 #[cfg(test)]
@@ -322,11 +322,11 @@ mod tests {
     fn removing_the_work_directory_keeps_the_sandbox() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        let (sandbox, work) = sandboxes.create(&id("a")).unwrap();
-        fs::write(work.join("upper"), "x").unwrap();
+        let (sandbox, work_dir) = sandboxes.create(&id("a")).unwrap();
+        fs::write(work_dir.join("upper"), "x").unwrap();
         sandboxes.remove_work(&id("a")).unwrap();
         sandboxes.remove_work(&id("a")).unwrap();
-        assert!(sandbox.exists() && !work.exists());
+        assert!(sandbox.exists() && !work_dir.exists());
         assert_eq!(sandboxes.sandbox(&id("a")).unwrap(), sandbox);
     }
 
@@ -364,12 +364,12 @@ mod tests {
 
         let later = at + GC_GRACE_PERIOD * 2;
         sandboxes.sweep_at(&keep, now - year * 30, later).unwrap();
-        let left = names(&data.path().join("sandboxes"));
-        assert_eq!(left.len(), RETAINED_MAX + 1);
-        assert!(left.contains(&"t000".to_string()));
+        let remaining = names(&data.path().join("sandboxes"));
+        assert_eq!(remaining.len(), RETAINED_MAX + 1);
+        assert!(remaining.contains(&"t000".to_string()));
 
         sandboxes.sweep_at(&keep, now + year * 73, later).unwrap();
-        assert_eq!(names(&data.path().join("sandboxes")), left, "a jump is no age");
+        assert_eq!(names(&data.path().join("sandboxes")), remaining, "a jump is no age");
         sandboxes.sweep_at(&keep, now + RETAINED_AGE_MAX * 2, later).unwrap();
         assert_eq!(names(&data.path().join("sandboxes")), ["t000"]);
     }

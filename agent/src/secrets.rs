@@ -63,8 +63,8 @@ impl SecretStore {
             let mut before = before.iter().flat_map(|current| current.spec.all_secrets());
             for secret in assignment.spec.secrets_mut() {
                 // Secrets can be matched by position, because a task's spec never changes.
-                let same = before.next().filter(|old| old.source == secret.source);
-                secret.value = match same.and_then(|old| old.value.clone()) {
+                let previous = before.next().filter(|old| old.source == secret.source);
+                secret.value = match previous.and_then(|old| old.value.clone()) {
                     Some(existing) => Some(existing),
                     None => self.sealed(values.get(&secret.source), &secret.source)?,
                 };
@@ -124,10 +124,10 @@ fn check_env_value(
     variable: &str,
     value: &Secret,
 ) -> Result<(), SecretsError> {
-    let not_text = |what| SecretsError::NotText {
+    let not_text = |reason| SecretsError::NotText {
         secret: secret.source.clone(),
         variable: variable.to_string(),
-        what,
+        what: reason,
     };
     if value.expose().contains(&0) {
         return Err(not_text("a NUL byte"));
@@ -202,10 +202,10 @@ mod tests {
         let id = first.put[0].task_id.clone();
         let current: BTreeMap<_, _> = [(id, Arc::new(first.put.remove(0)))].into();
         for values in [&[("db", &b"new"[..])][..], &[]] {
-            let mut again = set(vec![with(&[("db", env("DB"))])], values);
-            safe.seal_assignments(&mut again, &current).expect("takes");
+            let mut resent = set(vec![with(&[("db", env("DB"))])], values);
+            safe.seal_assignments(&mut resent, &current).expect("takes");
             assert_eq!(
-                again.put[0],
+                resent.put[0],
                 **current.values().next().expect("one"),
                 "not even sealed anew"
             );

@@ -159,8 +159,8 @@ pub(crate) async fn maintain(
 async fn handle_dismissal(endpoint: &Endpoint, speaker: &SessionContext, dismissal: Dismissal) {
     endpoint.set_dismissal(Some(dismissal));
     let generation = speaker.reconciling.allocated.borrow().generation;
-    let nothing = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
-    if let Err(error) = speaker.reconciling.apply_assignments(nothing).await {
+    let empty_set = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
+    if let Err(error) = speaker.reconciling.apply_assignments(empty_set).await {
         tracing::error!(%error, "failed to stop this node's tasks");
     }
 }
@@ -226,9 +226,9 @@ async fn session(
     let mut agent = messages::with_hardware(&speaker.agent, &speaker.hardware.borrow());
     let local_id = agent.id.clone();
     let peer_addresses = || -> Vec<Vec<SocketAddr>> {
-        let others =
+        let peers =
             speaker.directory.observations().into_iter().filter(|s| s.node_id.agent() != local_id);
-        others.map(|other| other.addresses).collect()
+        peers.map(|observation| observation.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
     agent.reach =
@@ -248,13 +248,20 @@ async fn session(
     endpoint.set_dismissal(None);
     speaker.reconciling.set_connected(true).await;
     tracing::info!(%address, "connected to leader");
-    let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
-        speaker;
+    let SessionContext {
+        agent: base_record,
+        reconciling,
+        directory,
+        streams,
+        hardware,
+        withheld,
+        ..
+    } = speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
     let detect = |previous: &AdvertisedAddress| {
         address::advertised_address(advertised, &peer_addresses(), previous)
     };
-    let reach = Some(&detect as messages::DetectAddress<'_>);
+    let detect_address = Some(&detect as messages::DetectAddress<'_>);
     speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);
     let context = messages::MessageContext {
@@ -263,10 +270,10 @@ async fn session(
         images,
         endpoint,
         hardware,
-        bare,
+        bare: base_record,
         withheld,
         gateway,
-        reach,
+        reach: detect_address,
     };
     let mut serving = JoinSet::new();
     let result = tokio::select! {
@@ -303,13 +310,13 @@ async fn finish(connection: CloseOnDrop, mut serving: JoinSet<()>) {
 /// because another master may already be available.
 async fn wait_for_silence(connection: &quinn::Connection) {
     let packets = || connection.stats().udp_rx.datagrams;
-    let (mut silent, mut last) = (0, packets());
+    let (mut silent_polls, mut last) = (0, packets());
     // Count polls instead of elapsed time. A suspended node receives nothing, but that does not
     // mean that the leader was silent.
-    while silent < SILENT_POLLS_MAX {
+    while silent_polls < SILENT_POLLS_MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
         let now = packets();
-        silent = if now == last { silent + 1 } else { 0 };
+        silent_polls = if now == last { silent_polls + 1 } else { 0 };
         last = now;
     }
 }

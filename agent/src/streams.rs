@@ -59,8 +59,8 @@ pub struct Streams {
 impl Streams {
     /// Serves one stream to completion.
     pub async fn serve(&self, mut send: SendStream, receive: RecvStream) {
-        let served = self.handle_stream(&mut send, receive).await;
-        if let Err(error) = served {
+        let result = self.handle_stream(&mut send, receive).await;
+        if let Err(error) = result {
             tracing::debug!(error = &error as &dyn std::error::Error, "stream failed");
         }
         // Fails only if the reader has gone, in which case there is nothing to finish.
@@ -94,7 +94,7 @@ impl Streams {
                 let reader_left = send.stopped();
                 let serve = logs::serve(&self.sandboxes, &self.task_states, log_request, send);
                 tokio::select! {
-                    served = serve => served,
+                    outcome = serve => outcome,
                     // The reader has closed its end.
                     _ = reader_left => Ok(()),
                 }
@@ -106,7 +106,7 @@ impl Streams {
                         write_frame(send, &StreamReply::Ready).await?;
                         let reader_left = send.stopped();
                         tokio::select! {
-                            served = exec::serve(session, receive, send) => served,
+                            outcome = exec::serve(session, receive, send) => outcome,
                             // A command without output would never notice the closed stream, so
                             // drop its session to kill it.
                             _ = reader_left => Ok(()),
@@ -159,10 +159,10 @@ impl Streams {
             }
             StreamRequest::ListVolumes => {
                 let volumes = self.volumes.clone();
-                let listed = tokio::task::spawn_blocking(move || volumes.list()).await;
-                let listed = listed.map_err(|_| StreamError::Stopped)??;
+                let listing = tokio::task::spawn_blocking(move || volumes.list()).await;
+                let listing = listing.map_err(|_| StreamError::Stopped)??;
                 write_frame(send, &StreamReply::Ready).await?;
-                Ok(write_frame(send, &listed).await?)
+                Ok(write_frame(send, &listing).await?)
             }
             StreamRequest::Measure => {
                 write_frame(send, &StreamReply::Ready).await?;

@@ -234,21 +234,24 @@ mod tests {
     fn a_volume_keeps_its_data_until_it_is_removed() {
         let data = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(data.path()).unwrap();
-        let (first, two) = (id("db#data#1"), id("db#data#2"));
+        let (first, second) = (id("db#data#1"), id("db#data#2"));
         let path = volumes.ensure(&first).unwrap();
         fs::write(path.join("file"), "kept").unwrap();
-        volumes.ensure(&two).unwrap();
-        let again = Volumes::open(data.path()).unwrap();
-        assert_eq!(fs::read_to_string(again.ensure(&first).unwrap().join("file")).unwrap(), "kept");
-        let listed = again.list().unwrap();
-        assert_eq!(listed.iter().map(|v| &v.id).collect::<Vec<_>>(), [&first, &two]);
+        volumes.ensure(&second).unwrap();
+        let reopened = Volumes::open(data.path()).unwrap();
+        assert_eq!(
+            fs::read_to_string(reopened.ensure(&first).unwrap().join("file")).unwrap(),
+            "kept"
+        );
+        let listed = reopened.list().unwrap();
+        assert_eq!(listed.iter().map(|v| &v.id).collect::<Vec<_>>(), [&first, &second]);
         assert!(listed[0].size_bytes > 0 && listed[1].size_bytes == 0);
         // A volume that never existed counts as removed; one that cannot be removed does not.
         let odd = id("odd");
-        let removed = again.remove_all([first.clone(), id("db#data#3"), odd].into());
+        let removed = reopened.remove_all([first.clone(), id("db#data#3"), odd].into());
         assert_eq!(removed, [first.clone(), id("db#data#3")].into());
-        assert_eq!(again.list().unwrap().len(), 1);
-        assert!(again.ensure(&first).unwrap().read_dir().unwrap().next().is_none());
+        assert_eq!(reopened.list().unwrap().len(), 1);
+        assert!(reopened.ensure(&first).unwrap().read_dir().unwrap().next().is_none());
     }
 
     #[test]

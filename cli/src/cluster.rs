@@ -76,7 +76,7 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
 
 /// Creates a private file and syncs it to disk. Fails if the file exists.
 fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
-    let written = || {
+    let write = || {
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path)?;
         let result = file.write_all(bytes).and_then(|()| file.sync_all());
@@ -87,7 +87,7 @@ fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     };
-    written().with_context(|| format!("failed to write {}", path.display()))
+    write().with_context(|| format!("failed to write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -108,9 +108,9 @@ mod tests {
         for path in [&bootstrap_path, &token] {
             assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o600);
         }
-        let read = BootstrapFile::read(&bootstrap_path).expect("reads");
+        let parsed = BootstrapFile::read(&bootstrap_path).expect("reads");
         let text = std::fs::read_to_string(&token).expect("reads");
-        assert_eq!(text.trim(), read.token.to_string());
+        assert_eq!(text.trim(), parsed.token.to_string());
         for (existing, other) in [(&bootstrap_path, &token), (&token, &bootstrap_path)] {
             std::fs::remove_file(other).expect("removes");
             let before = std::fs::read(existing).expect("reads");

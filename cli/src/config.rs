@@ -225,8 +225,9 @@ pub struct NodeConfig {
 /// still accepted, so the same flags work with every command.
 pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
-    let runs = KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
-    arg.hide(runs || key == "no-rebalance")
+    let is_runtime_flag =
+        KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
+    arg.hide(is_runtime_flag || key == "no-rebalance")
 }
 
 impl NodeArgs {
@@ -294,7 +295,7 @@ impl Settings {
                 "run-dir" => run_dir.map(|dir| dir.display().to_string()),
                 _ => args.flag(key),
             };
-            let found = if let Some(value) = flag {
+            let setting = if let Some(value) = flag {
                 (value, "flag".to_string())
             } else if let Some(value) = variable(&name) {
                 (value, name)
@@ -303,7 +304,7 @@ impl Settings {
             } else {
                 (default.to_string(), DEFAULT_ORIGIN.to_string())
             };
-            values.insert(key, found);
+            values.insert(key, setting);
         }
         Ok(Self { values })
     }
@@ -316,9 +317,11 @@ impl Settings {
         self.values.get(key).is_some_and(|(_, origin)| origin == DEFAULT_ORIGIN)
     }
 
-    fn parsed<T: std::str::FromStr>(&self, key: &'static str, form: &str) -> Result<T> {
+    fn parsed<T: std::str::FromStr>(&self, key: &'static str, expected_format: &str) -> Result<T> {
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
-        value.parse().map_err(|_| anyhow!("invalid {key} {value:?} ({origin}): expected {form}"))
+        value
+            .parse()
+            .map_err(|_| anyhow!("invalid {key} {value:?} ({origin}): expected {expected_format}"))
     }
 
     /// Parses a value with the given parser. Values for the agent are parsed here too, so that an
@@ -427,8 +430,8 @@ impl Settings {
                  with https://"
             );
         }
-        let good = |mail: &str| mail.contains('@') && !mail.contains([' ', ',', ':', '?']);
-        if let Some(mail) = mail.filter(|mail| !good(mail)) {
+        let is_valid = |mail: &str| mail.contains('@') && !mail.contains([' ', ',', ':', '?']);
+        if let Some(mail) = mail.filter(|mail| !is_valid(mail)) {
             bail!(
                 "invalid acme-mail {mail:?}: expected one email address, for example \
                  me@example.com"
@@ -457,8 +460,8 @@ impl Settings {
                 .into_owned(),
             configured => configured.to_string(),
         };
-        let good = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-        if name.is_empty() || name.len() > 63 || !name.chars().all(good) {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+        if name.is_empty() || name.len() > 63 || !name.chars().all(is_valid) {
             bail!("invalid name {name:?}: use at most 63 letters, digits, '-' and '.'");
         }
         Ok(name)
@@ -522,11 +525,11 @@ fn default_cgroup_parent(data_dir: &Path) -> String {
 
 /// Parses the hostname or IP address, without a port, that clients will connect to.
 fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     match text.trim() {
         "" => Ok(None),
         host if host.parse::<IpAddr>().is_ok() => Ok(Some(host.into())),
-        host if host.len() <= 253 && host.chars().all(good) => Ok(Some(host.into())),
+        host if host.len() <= 253 && host.chars().all(is_valid) => Ok(Some(host.into())),
         _ => Err("expected a hostname or IP address without a port, for example pi-1.lan"),
     }
 }

@@ -195,38 +195,38 @@ fn exit(code: i32) -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<u8> {
-    let Cli { common, command } = cli;
+    let Cli { common: global, command } = cli;
     match command {
-        Command::Up(args) => serve(&args, &common, NodeRole::Full),
-        Command::Master(args) => serve(&args, &common, NodeRole::Master),
-        Command::Agent(args) => serve(&args, &common, NodeRole::Agent),
-        Command::Cluster(subcommand) => cluster::run(subcommand, common.json),
+        Command::Up(args) => serve(&args, &global, NodeRole::Full),
+        Command::Master(args) => serve(&args, &global, NodeRole::Master),
+        Command::Agent(args) => serve(&args, &global, NodeRole::Agent),
+        Command::Cluster(subcommand) => cluster::run(subcommand, global.json),
         Command::Down(args) => {
-            let Some(config) = node_config(&args, &common)? else { return Ok(0) };
+            let Some(config) = node_config(&args, &global)? else { return Ok(0) };
             client(node::down(config))
         }
         Command::ResetIdentity(args) => {
-            let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
+            let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             client(node::reset_identity(config, args.yes))
         }
         Command::Restore(args) => {
-            let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
+            let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             let RestoreArgs { file, passphrase_file, yes, .. } = args;
             let options = node::Restore { file, passphrase_file, yes };
-            client(node::restore(config, options, common.json))
+            client(node::restore(config, options, global.json))
         }
         Command::Recover(args) => {
-            let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
-            client(node::recover(config, args.yes, common.json))
+            let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
+            client(node::recover(config, args.yes, global.json))
         }
         Command::Uninstall(args) => {
-            let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
+            let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
-            client(node::uninstall(config, options, common.json))
+            client(node::uninstall(config, options, global.json))
         }
-        Command::CheckKernel => client(node::check_kernel(common.json)),
+        Command::CheckKernel => client(node::check_kernel(global.json)),
         Command::StopForShutdown(args) => {
-            let Some(config) = node_config(&args, &common)? else { return Ok(0) };
+            let Some(config) = node_config(&args, &global)? else { return Ok(0) };
             client(node::stop_for_shutdown(config))
         }
         Command::Completion { shell } => {
@@ -239,20 +239,20 @@ fn run(cli: Cli) -> Result<u8> {
                 .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
-        Command::Client(subcommand) => client(commands::run(&common, subcommand)),
+        Command::Client(subcommand) => client(commands::run(&global, subcommand)),
     }
 }
 
-fn serve(args: &NodeArgs, common: &GlobalArgs, role: NodeRole) -> Result<u8> {
-    let Some(config) = node_config(args, common)? else { return Ok(0) };
+fn serve(args: &NodeArgs, global: &GlobalArgs, role: NodeRole) -> Result<u8> {
+    let Some(config) = node_config(args, global)? else { return Ok(0) };
     node::serve(|levels| node::run(config, role, levels))
 }
 
 /// Resolves the node's settings. With `--print-config`, prints them and returns `None`.
-fn node_config(args: &NodeArgs, common: &GlobalArgs) -> Result<Option<config::NodeConfig>> {
-    let settings = config::Settings::resolve(args, common.run_dir.as_deref())?;
+fn node_config(args: &NodeArgs, global: &GlobalArgs) -> Result<Option<config::NodeConfig>> {
+    let settings = config::Settings::resolve(args, global.run_dir.as_deref())?;
     if args.print_config {
-        if common.json {
+        if global.json {
             print_json(&settings.json())?;
         } else {
             print(&settings.render())?;

@@ -87,11 +87,11 @@ pub fn write(bytes: &[u8]) -> Result<bool> {
 /// # Errors
 /// The write fails for a reason other than a closed pipe.
 pub fn write_to(stream: Stream, bytes: &[u8]) -> Result<bool> {
-    let (written, name) = match stream {
+    let (result, name) = match stream {
         Stream::Out => (put(stdout().lock(), bytes), "standard output"),
         Stream::Err => (put(stderr().lock(), bytes), "standard error"),
     };
-    match written {
+    match result {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error).with_context(|| format!("failed to write to {name}")),

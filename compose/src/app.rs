@@ -215,9 +215,9 @@ impl AppDraft {
 impl<T: PartialOrd + Copy + Into<Value>> Size<T> {
     /// Returns the reservation, and the limit if it differs. Docker has no limits by default, so an
     /// app without one is unlimited; otherwise it would be killed for exceeding its reservation.
-    fn split(self, usual: T) -> (T, Option<Value>) {
+    fn split(self, default: T) -> (T, Option<Value>) {
         match (self.limit, self.reserved) {
-            (None, reserved) => (reserved.unwrap_or(usual), Some("unlimited".into())),
+            (None, reserved) => (reserved.unwrap_or(default), Some("unlimited".into())),
             (Some(limit), Some(reserved)) if reserved < limit => (reserved, Some(limit.into())),
             (Some(limit), _) => (limit, None),
         }

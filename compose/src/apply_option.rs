@@ -54,8 +54,8 @@ impl AppDraft {
             "volume" => self.mount(&Mount::short(value), location)?,
             "mount" => self.mount(&Mount::long(value), location)?,
             "link" => {
-                let (other, alias) = value.split_once(':').unwrap_or((value, value));
-                self.links.push((other.into(), alias.into()));
+                let (target, alias) = value.split_once(':').unwrap_or((value, value));
+                self.links.push((target.into(), alias.into()));
             }
             "net" | "network" => self.join(value),
             "net-alias" | "network-alias" => self.aliases.push(value.into()),
@@ -81,16 +81,16 @@ impl AppDraft {
         value: &str,
         location: &str,
     ) -> Result<(), TranslateError> {
-        let wrong = |form: &str| {
-            TranslateError::at(location, format!("invalid value {value:?}: use {form}"))
+        let invalid = |expected_format: &str| {
+            TranslateError::at(location, format!("invalid value {value:?}: use {expected_format}"))
         };
-        let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
-        let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
-        let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
+        let size = || mib(value).ok_or_else(|| invalid("a size like 512m"));
+        let cores = || cpus(value).ok_or_else(|| invalid("a number of cores like 0.5"));
+        let time = || seconds(value).ok_or_else(|| invalid("a time like 30s"));
         // A value of 0 means no limit.
-        let none = value.trim() == "0";
+        let is_zero = value.trim() == "0";
         match name {
-            "memory" | "memory-reservation" | "cpus" | "cpu-quota" | "cpu-period" if none => {}
+            "memory" | "memory-reservation" | "cpus" | "cpu-quota" | "cpu-period" if is_zero => {}
             "memory" => self.mem.limit = Some(size()?),
             "memory-reservation" => self.mem.reserved = Some(size()?),
             "cpus" => self.cpus.limit = Some(cores()?),
@@ -100,7 +100,7 @@ impl AppDraft {
             "health-timeout" => self.health.timeout = Some(time()?),
             "health-start-period" => self.health.start_period = Some(time()?),
             "health-retries" => {
-                let retries = value.trim().parse().map_err(|_| wrong("a number"))?;
+                let retries = value.trim().parse().map_err(|_| invalid("a number"))?;
                 self.health.retries = Some(retries);
             }
             "health-cmd" => {
@@ -111,7 +111,7 @@ impl AppDraft {
                 self.notes.list(Topic::OneOff, format!("{location} {value}"));
             }
             "restart" => {}
-            _ => self.switch(name, flag(value).ok_or_else(|| wrong("true or false"))?),
+            _ => self.switch(name, flag(value).ok_or_else(|| invalid("true or false"))?),
         }
         Ok(())
     }
@@ -151,10 +151,10 @@ impl AppDraft {
 
     fn ports(
         &mut self,
-        read: Result<Vec<Port>, PortError>,
+        parsed: Result<Vec<Port>, PortError>,
         location: &str,
     ) -> Result<Vec<Port>, TranslateError> {
-        match read {
+        match parsed {
             Ok(ports) => {
                 if ports.iter().any(|port| port.host == API_PORT) {
                     self.notes.list(Topic::ApiPortConflict, location);

@@ -98,9 +98,9 @@ fn with_services(root: Node) -> Result<Node, TranslateError> {
             "this is a Kubernetes manifest, not a Compose file",
         ));
     }
-    let runs =
+    let is_service =
         |node: &Node| ["image", "build", "extends"].iter().any(|key| node.get(key).is_some());
-    if !entries.iter().any(|(_, node)| runs(node)) {
+    if !entries.iter().any(|(_, node)| is_service(node)) {
         return Err(TranslateError::at("the file", "missing top-level key `services`"));
     }
     let line = root.line;
@@ -135,8 +135,8 @@ fn active(
     let mut active = BTreeSet::new();
     for (name, service) in services.iter().filter(|(name, _)| !name.starts_with("x-")) {
         let profiles = service.get("profiles").map(Node::texts).unwrap_or_default();
-        let is_wanted = |profile: &&str| enabled.contains(profile) || enabled.contains(&"*");
-        if profiles.is_empty() || profiles.iter().any(is_wanted) {
+        let is_enabled = |profile: &&str| enabled.contains(profile) || enabled.contains(&"*");
+        if profiles.is_empty() || profiles.iter().any(is_enabled) {
             active.insert(name.clone());
         } else {
             notes.add(format!(

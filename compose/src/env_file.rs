@@ -21,8 +21,8 @@ mod tests {
 
     #[test]
     fn parses_exports_quotes_and_comments() {
-        let read = parse_env_file("# x\nA=1\nexport B='two words'\n C = \"3\" \nD");
+        let parsed = parse_env_file("# x\nA=1\nexport B='two words'\n C = \"3\" \nD");
         let expected = [("A", "1"), ("B", "two words"), ("C", "3")];
-        assert_eq!(read, expected.map(|(a, b)| (a.to_string(), b.to_string())).into());
+        assert_eq!(parsed, expected.map(|(a, b)| (a.to_string(), b.to_string())).into());
     }
 }

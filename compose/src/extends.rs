@@ -25,12 +25,15 @@ pub(crate) fn extended(
             notes.list(Topic::ExternalFiles, location);
             break;
         }
-        let other = extends.text().or_else(|| extends.get("service")?.text());
-        let other = other.ok_or_else(|| TranslateError::at(&location, "missing service name"))?;
-        let base =
-            services.iter().find(|(service_name, _)| service_name == other).map(|(_, base)| base);
-        let base =
-            base.ok_or_else(|| TranslateError::at(&location, format!("unknown service {other}")))?;
+        let base_name = extends.text().or_else(|| extends.get("service")?.text());
+        let base_name =
+            base_name.ok_or_else(|| TranslateError::at(&location, "missing service name"))?;
+        let base = services
+            .iter()
+            .find(|(service_name, _)| service_name == base_name)
+            .map(|(_, base)| base);
+        let base = base
+            .ok_or_else(|| TranslateError::at(&location, format!("unknown service {base_name}")))?;
         merged = merge(base.clone(), merged);
         next = base.get("extends");
         count += 1;
@@ -45,8 +48,8 @@ pub(crate) fn extended(
 fn merge(base: Node, overrides: Node) -> Node {
     let line = overrides.line;
     let value = match (base.value, overrides.value) {
-        (Value::Mapping(mut entries), Value::Mapping(more)) => {
-            for (name, value) in more {
+        (Value::Mapping(mut entries), Value::Mapping(override_entries)) => {
+            for (name, value) in override_entries {
                 let existing = entries.iter().position(|(existing, _)| *existing == name);
                 let value = match existing.map(|at| entries.remove(at).1) {
                     Some(base) if !REPLACED.contains(&name.as_str()) => merge(base, value),
@@ -56,16 +59,16 @@ fn merge(base: Node, overrides: Node) -> Node {
             }
             Value::Mapping(entries)
         }
-        (Value::List(mut items), Value::List(more)) => {
-            items.extend(more);
+        (Value::List(mut items), Value::List(override_entries)) => {
+            items.extend(override_entries);
             Value::List(items)
         }
         // Variables and labels may be a mapping in one service and a list in the other.
-        (Value::Mapping(entries), Value::List(more)) => {
-            Value::List(entries.into_iter().map(pair).chain(more).collect())
+        (Value::Mapping(entries), Value::List(override_entries)) => {
+            Value::List(entries.into_iter().map(pair).chain(override_entries).collect())
         }
-        (Value::List(mut items), Value::Mapping(more)) => {
-            items.extend(more.into_iter().map(pair));
+        (Value::List(mut items), Value::Mapping(override_entries)) => {
+            items.extend(override_entries.into_iter().map(pair));
             Value::List(items)
         }
         (base, Value::Null) => base,

@@ -91,7 +91,7 @@ pub fn run_words(words: &[String]) -> Result<Translation, TranslateError> {
 
 /// The arguments of `docker run`, parsed but not translated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RunWords {
+pub struct ParsedRunArgs {
     /// Name and value of each option; `true` for a flag.
     pub options: Vec<(String, String)>,
     /// The arguments, without any `--` between the image and its command. Docker would pass that
@@ -103,7 +103,7 @@ pub struct RunWords {
 ///
 /// # Errors
 /// Docker would also reject the arguments.
-pub fn split_run(words: &[String]) -> Result<RunWords, TranslateError> {
+pub fn split_run(words: &[String]) -> Result<ParsedRunArgs, TranslateError> {
     run::split(words)
 }
 

@@ -17,14 +17,14 @@ impl AppDraft {
             return self.apply_option("publish", text(port, location)?, location);
         }
         let get = |key: &str| port.get(key).and_then(Node::text).unwrap_or_default();
-        let outside = match (get("host_ip"), get("published")) {
+        let host_part = match (get("host_ip"), get("published")) {
             ("", "") => String::new(),
             ("", published) => format!("{published}:"),
             (address, published) if address.contains(':') => format!("[{address}]:{published}:"),
             (address, published) => format!("{address}:{published}:"),
         };
         let protocol = port.get("protocol").and_then(Node::text).unwrap_or("tcp");
-        self.apply_option("publish", &format!("{outside}{}/{protocol}", get("target")), location)
+        self.apply_option("publish", &format!("{host_part}{}/{protocol}", get("target")), location)
     }
 
     pub(crate) fn device(&mut self, device: &Node, location: &str) -> Result<(), TranslateError> {
@@ -74,26 +74,26 @@ impl AppDraft {
         let get = |key: &str| reference.get(key).and_then(Node::text);
         let source = reference.text().or_else(|| get("source"));
         let source = source.ok_or_else(|| TranslateError::at(location, "missing source"))?;
-        let usual =
+        let default_target =
             if kind == "secrets" { format!("{SECRETS}/{source}") } else { format!("/{source}") };
         let target = match get("target") {
             Some(target) if target.starts_with('/') => target.into(),
             Some(target) if kind == "secrets" => format!("{SECRETS}/{target}"),
             Some(target) => format!("/{target}"),
-            None => usual,
+            None => default_target,
         };
         let (key, stored) = self.secret(source);
         let definition = file.shared(kind, source);
         let from = definition.and_then(|definition| definition.get("file")?.text());
         let content = definition.is_some_and(|definition| definition.get("content").is_some());
-        let how = match from {
+        let hint = match from {
             Some(path) => format!("`bramble secret put {stored} {path}`"),
             None if content => {
                 format!("`bramble secret put {stored}` with {kind}.{source}.content")
             }
             None => format!("`bramble secret put {stored}`"),
         };
-        self.notes.list(Topic::RequiredSecrets, how);
+        self.notes.list(Topic::RequiredSecrets, hint);
         self.volumes.insert(target, Volume::Secret(key));
         Ok(())
     }

@@ -109,9 +109,9 @@ mod tests {
         let mut ports = Ports::new();
         add("postgres://me:pw@db:5432/x,http://api:80 redis:6379", &mut ports);
         add("ž:1 :: a:b:99999999", &mut ports);
-        let found = |name: &str| ports.get(name).and_then(|ports| ports.first().copied());
+        let first_port = |name: &str| ports.get(name).and_then(|ports| ports.first().copied());
         assert_eq!(
-            ["db", "api", "redis", "me"].map(found),
+            ["db", "api", "redis", "me"].map(first_port),
             [Some(5432), Some(80), Some(6379), None]
         );
     }

@@ -104,7 +104,7 @@ fn is_default_value(name: &str, value: &str) -> bool {
 
 /// Returns the expected format if Docker would also reject the value.
 fn format_error(name: &str, value: &str) -> Option<&'static str> {
-    let (fits, form) = match name {
+    let (valid, expected_format) = match name {
         "init" | "read-only" => (flag(value).is_some(), "use true or false"),
         "shm-size" => (bytes(value).is_some(), "use a size like 64m"),
         "memory-swap" => (value == "-1" || bytes(value).is_some(), "use a size like 512m, or -1"),
@@ -115,12 +115,12 @@ fn format_error(name: &str, value: &str) -> Option<&'static str> {
         "add-host" => (value.contains([':', '=']), "use NAME:ADDRESS"),
         _ => return None,
     };
-    (!fits).then_some(form)
+    (!valid).then_some(expected_format)
 }
 
 /// Returns the reason if only Docker supports the value.
 fn unsupported_reason(name: &str, value: &str) -> Option<&'static str> {
-    let (fits, reason) = match name {
+    let (supported, reason) = match name {
         "sysctl" => (
             NAMESPACED_SYSCTLS.iter().any(|prefix| value.starts_with(prefix)),
             "this sysctl affects the whole host; set it there with `sysctl -w`",
@@ -138,13 +138,13 @@ fn unsupported_reason(name: &str, value: &str) -> Option<&'static str> {
         "group-add" => (value != "keep-groups", "list the groups explicitly"),
         _ => return None,
     };
-    (!fits).then_some(reason)
+    (!supported).then_some(reason)
 }
 
 fn has_address(value: &str) -> bool {
     let address = value.split_once([':', '=']).map_or("", |(_, address)| address);
-    let bare = address.trim_start_matches('[').trim_end_matches(']');
-    bare == "host-gateway" || bare.parse::<IpAddr>().is_ok()
+    let unbracketed = address.trim_start_matches('[').trim_end_matches(']');
+    unbracketed == "host-gateway" || unbracketed.parse::<IpAddr>().is_ok()
 }
 
 fn is_known_security(value: &str) -> bool {

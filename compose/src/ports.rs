@@ -35,16 +35,16 @@ impl Port {
 /// Parses the value of `--publish`.
 pub(crate) fn published(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
-    let (outside, inside) = text.rsplit_once(':').unwrap_or(("", text));
-    let (address, host) = outside.rsplit_once(':').unwrap_or(("", outside));
+    let (host_part, container_part) = text.rsplit_once(':').unwrap_or(("", text));
+    let (address, host) = host_part.rsplit_once(':').unwrap_or(("", host_part));
     let address = match address.trim_start_matches('[').trim_end_matches(']') {
         "" => None,
         address => {
-            let wrong = |_| PortError::Invalid(format!("invalid IP address {address:?}"));
-            Some(address.parse().map_err(wrong)?)
+            let invalid = |_| PortError::Invalid(format!("invalid IP address {address:?}"));
+            Some(address.parse().map_err(invalid)?)
         }
     };
-    let (first, last) = range(inside)?;
+    let (first, last) = range(container_part)?;
     let (host_first, host_last) = if host.is_empty() { (0, 0) } else { range(host)? };
     let count = last - first;
     if host_first != 0 && host_last - host_first != count && count != 0 {
@@ -65,7 +65,7 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, PortError> {
 pub(crate) fn exposed(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
     let (first, last) = range(text)?;
-    let port = |inside| Port { container_port: inside, host: 0, protocol, address: None };
+    let port = |container_port| Port { container_port, host: 0, protocol, address: None };
     Ok((first..=last).map(port).collect())
 }
 
@@ -83,8 +83,8 @@ fn with_protocol(text: &str) -> Result<(&str, &'static str), PortError> {
 fn range(text: &str) -> Result<(u16, u16), PortError> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port != 0);
-        let wrong = || format!("invalid port {text:?}: expected numeric HOST:CONTAINER");
-        port.ok_or_else(|| PortError::Invalid(wrong()))
+        let invalid = || format!("invalid port {text:?}: expected numeric HOST:CONTAINER");
+        port.ok_or_else(|| PortError::Invalid(invalid()))
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
@@ -92,7 +92,7 @@ fn range(text: &str) -> Result<(u16, u16), PortError> {
         None => Err(PortError::Invalid(format!(
             "invalid port range {text}: the end is before the start"
         ))),
-        Some(more) if more >= RANGE_MAX => Err(PortError::Unsupported(format!(
+        Some(span) if span >= RANGE_MAX => Err(PortError::Unsupported(format!(
             "the range has more than {RANGE_MAX} ports: use host networking instead"
         ))),
         Some(_) => Ok((first, last)),

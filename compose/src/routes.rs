@@ -64,7 +64,7 @@ impl AppDraft {
     /// Returns the index of the mapping for `port`, defaulting to the first mapping's port and then
     /// to 80, like nginx-proxy. Adds a public mapping if only a cluster-internal one exists.
     fn public_mapping_index(&mut self, port: Option<u16>) -> usize {
-        let inside = port
+        let container_port = port
             .or(self.port_mappings.first().map(|mapping| mapping.container_port))
             .unwrap_or_else(|| {
                 self.notes.add(format!(
@@ -74,15 +74,17 @@ impl AppDraft {
                 ));
                 80
             });
-        let open = |mapping: &PortMapping| {
-            mapping.container_port == inside && mapping.protocol == "tcp" && !mapping.cluster
+        let is_public = |mapping: &PortMapping| {
+            mapping.container_port == container_port
+                && mapping.protocol == "tcp"
+                && !mapping.cluster
         };
-        if let Some(at) = self.port_mappings.iter().position(open) {
+        if let Some(at) = self.port_mappings.iter().position(is_public) {
             return at;
         }
         let protocol = "tcp";
         self.port_mappings.push(PortMapping {
-            container_port: inside,
+            container_port,
             protocol,
             host: None,
             service: None,
@@ -95,8 +97,8 @@ impl AppDraft {
 /// Returns the arguments of a matcher in a Traefik rule, such as `a` and `b` in ``Host(`a`, `b`)``.
 fn arguments(rule: &str, function: &str) -> Vec<String> {
     let calls = rule.split(function).skip(1);
-    let inside = calls.filter_map(|call| call.split(')').next());
-    let quoted = inside.flat_map(|list| list.split(','));
+    let argument_lists = calls.filter_map(|call| call.split(')').next());
+    let quoted = argument_lists.flat_map(|list| list.split(','));
     let mut texts: Vec<String> =
         quoted.map(|text| text.trim_matches([' ', '`', '"', '\'']).to_string()).collect();
     texts.retain(|text| !text.is_empty());

@@ -6,7 +6,7 @@ use crate::ids;
 use crate::notes::{Notes, Topic};
 use crate::options::{handling, is_flag, long};
 use crate::words::{self, Command, Word};
-use crate::{RunWords, Translation, finish};
+use crate::{ParsedRunArgs, Translation, finish};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// Commands used to detect where a shell prompt ends.
@@ -58,11 +58,11 @@ pub(crate) fn words(words: &[String]) -> Result<Translation, TranslateError> {
 }
 
 /// Parses the options in the arguments of `run`, and removes a `--` that follows the image.
-pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
+pub(crate) fn split(words: &[String]) -> Result<ParsedRunArgs, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
-    let read: Vec<Word> = words.iter().map(word).collect();
+    let parsed_words: Vec<Word> = words.iter().map(word).collect();
     let mut parsed = Vec::new();
-    let rest = options(&read, &mut |option| {
+    let rest = options(&parsed_words, &mut |option| {
         parsed.push((option.name, option.value));
         Ok(())
     })?;
@@ -71,7 +71,7 @@ pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
     if words.get(after).is_some_and(|word| word == "--") {
         words.remove(after);
     }
-    Ok(RunWords { options: parsed, words })
+    Ok(ParsedRunArgs { options: parsed, words })
 }
 
 /// Returns whether a text starts with Docker commands, one of which is `run`.
@@ -84,10 +84,10 @@ pub(crate) fn starts_with_run(text: &str) -> bool {
         if !words.first().is_some_and(|first| is_engine(first)) {
             return false;
         }
-        let runs = |rest: &[&str]| rest == ["\\"] || after_run(rest, |word| word).is_some();
+        let is_run = |rest: &[&str]| rest == ["\\"] || after_run(rest, |word| word).is_some();
         // Check every command on the line, as in `docker pull web && docker run web`.
         let engines = words.iter().enumerate().filter(|(_, word)| is_engine(word));
-        if engines.take(ENGINES_MAX).any(|(at, _)| runs(&words[at + 1..])) {
+        if engines.take(ENGINES_MAX).any(|(at, _)| is_run(&words[at + 1..])) {
             return true;
         }
     }
@@ -137,12 +137,12 @@ fn after_prefixes<W>(words: &[W], text: impl Fn(&W) -> &str) -> &[W] {
 fn after_run<W>(words: &[W], text: impl Fn(&W) -> &str) -> Option<&[W]> {
     let mut rest = words;
     loop {
-        let (first, more) = rest.split_first()?;
+        let (first, tail) = rest.split_first()?;
         match text(first) {
-            "run" | "create" => return Some(more),
-            "container" => rest = more,
-            option if ENGINE_OPTIONS.contains(&option) => rest = more.get(1..)?,
-            option if option.starts_with('-') => rest = more,
+            "run" | "create" => return Some(tail),
+            "container" => rest = tail,
+            option if ENGINE_OPTIONS.contains(&option) => rest = tail.get(1..)?,
+            option if option.starts_with('-') => rest = tail,
             _ => return None,
         }
     }
@@ -157,7 +157,7 @@ fn without_prompts(text: &str) -> String {
     // continuation line does not.
     let all_of_root = filled.all(is_comment);
     let next_is_plain = |at: usize| lines.get(at + 1).is_some_and(|next| !is_comment(next));
-    let bare = |(at, line): (usize, &&str)| -> String {
+    let strip_prompt = |(at, line): (usize, &&str)| -> String {
         if all_of_root {
             return line.trim_start().trim_start_matches('#').into();
         }
@@ -168,7 +168,7 @@ fn without_prompts(text: &str) -> String {
         let counts = is_prompt && (!is_comment(line) || goes_on);
         if counts { line[start..].into() } else { (*line).into() }
     };
-    lines.iter().enumerate().map(bare).collect::<Vec<_>>().join("\n")
+    lines.iter().enumerate().map(strip_prompt).collect::<Vec<_>>().join("\n")
 }
 
 /// Restores a leading `-` or `--` that a word processor replaced with an en or em dash.
@@ -182,8 +182,8 @@ fn dashes(word: &str) -> String {
 
 /// Returns whether the arguments include an image, and so form a complete `docker run` command.
 fn has_image(words: &[Word]) -> bool {
-    let read = options(words, &mut |_| Ok(()));
-    !matches!(read, Err(TranslateError::NoImage | TranslateError::NoValue(_)))
+    let result = options(words, &mut |_| Ok(()));
+    !matches!(result, Err(TranslateError::NoImage | TranslateError::NoValue(_)))
 }
 
 /// An option with its value.
@@ -200,26 +200,26 @@ fn options<'a>(
     take: &mut dyn FnMut(ParsedOption) -> Result<(), TranslateError>,
 ) -> Result<&'a [Word], TranslateError> {
     let mut rest = words;
-    while let Some((word, more)) = rest.split_first() {
+    while let Some((word, tail)) = rest.split_first() {
         let text = dashes(&word.text);
         if !text.starts_with('-') {
             return Ok(rest);
         }
-        rest = more;
+        rest = tail;
         if text == "--" {
             break;
         }
         for (name, value) in parts(&text)? {
-            let (value, open) = match value {
+            let (value, placeholder) = match value {
                 Some(value) => (value, &word.placeholder),
                 None => {
                     let next = rest.split_first();
-                    let (next, more) = next.ok_or_else(|| TranslateError::NoValue(name.clone()))?;
-                    rest = more;
+                    let (next, tail) = next.ok_or_else(|| TranslateError::NoValue(name.clone()))?;
+                    rest = tail;
                     (next.text.clone(), &next.placeholder)
                 }
             };
-            take(ParsedOption { name, value, placeholder: open.clone() })?;
+            take(ParsedOption { name, value, placeholder: placeholder.clone() })?;
         }
     }
     if rest.is_empty() { Err(TranslateError::NoImage) } else { Ok(rest) }
@@ -228,29 +228,29 @@ fn options<'a>(
 /// Parses the options in one word, such as `--name=web`, `-dit` or `-p80:80`. A `None` value means
 /// that the value is the next word.
 fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, TranslateError> {
-    let usual = |name: &str| is_flag(name).then(|| "true".to_string());
+    let default_value = |name: &str| is_flag(name).then(|| "true".to_string());
     if let Some(long) = text.strip_prefix("--") {
         let (name, value) = match long.split_once('=') {
             Some((name, value)) => (name, Some(value.to_string())),
-            None => (long, usual(long)),
+            None => (long, default_value(long)),
         };
         handling(name).ok_or_else(|| TranslateError::UnknownOption(format!("--{name}")))?;
         return Ok(vec![(name.into(), value)]);
     }
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     let mut rest = text[1..].chars();
     while let Some(letter) = rest.next() {
         let name = long(letter).ok_or_else(|| TranslateError::UnknownOption(text.into()))?;
         let tail = rest.as_str();
         if is_flag(name) && !tail.starts_with('=') {
-            found.push((name.into(), usual(name)));
+            parsed.push((name.into(), default_value(name)));
             continue;
         }
         let value = tail.strip_prefix('=').unwrap_or(tail);
-        found.push((name.into(), Some(value.to_string()).filter(|_| !tail.is_empty())));
+        parsed.push((name.into(), Some(value.to_string()).filter(|_| !tail.is_empty())));
         break;
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
@@ -260,8 +260,8 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
         Ok(())
     })?;
     let (image, args) = rest.split_first().ok_or(TranslateError::NoImage)?;
-    if let Some(open) = &image.placeholder {
-        let problem = format!("replace {open} with its value");
+    if let Some(placeholder) = &image.placeholder {
+        let problem = format!("replace {placeholder} with its value");
         return Err(TranslateError::at(&image.text, problem));
     }
     // Determine the name first, because notes about other options refer to it.
@@ -281,8 +281,8 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
         draft.apply_parsed(option)?;
     }
     draft.note_foreground_options(&parsed);
-    if let Some(open) = args.iter().find_map(|word| word.placeholder.as_ref()) {
-        draft.notes.add(format!("{open} in the command: replace it with its value"));
+    if let Some(placeholder) = args.iter().find_map(|word| word.placeholder.as_ref()) {
+        draft.notes.add(format!("{placeholder} in the command: replace it with its value"));
     }
     draft.args = args.iter().map(|word| word.text.clone()).collect();
     Ok(draft)
@@ -293,10 +293,11 @@ impl AppDraft {
         let location = format!("--{}", option.name);
         let is_path = ["volume", "mount"].contains(&option.name.as_str());
         match &option.placeholder {
-            Some(open) if !is_path => {
+            Some(placeholder) if !is_path => {
                 let text = &option.value;
-                self.notes
-                    .add(format!("{location} {text}: ignored: replace {open} with its value"));
+                self.notes.add(format!(
+                    "{location} {text}: ignored: replace {placeholder} with its value"
+                ));
                 Ok(())
             }
             _ => self.apply_option(&option.name, &option.value, &location),

@@ -70,9 +70,9 @@ pub(crate) fn draft(
         return Err(TranslateError::at(&location, "an empty entrypoint needs a command"));
     }
     // Compose also treats linked services as dependencies.
-    for (other, _) in &draft.links {
-        let id = id(&file.group, other);
-        if file.services.contains(other) && !draft.dependencies.contains(&id) {
+    for (target, _) in &draft.links {
+        let id = id(&file.group, target);
+        if file.services.contains(target) && !draft.dependencies.contains(&id) {
             draft.dependencies.push(id);
         }
     }
@@ -193,9 +193,9 @@ impl AppDraft {
     /// Returns the arguments of a command. The command is not run through a shell.
     fn command(&mut self, value: &Node, location: &str) -> Result<Vec<String>, TranslateError> {
         let Value::Text(line) = &value.value else { return strings(value, location) };
-        let (words, cut) =
+        let (words, truncated) =
             words::split(line).map_err(|error| TranslateError::at(location, error.to_string()))?;
-        if cut {
+        if truncated {
             self.notes.add(format!(
                 "{location}: the text after {words:?} requires a shell. Use [\"sh\", \"-c\", \
                  \"...\"]"
@@ -260,7 +260,8 @@ impl AppDraft {
             if !file.services.contains(name) {
                 continue;
             }
-            let condition = value.get(name).and_then(|how| how.get("condition")?.text());
+            let condition =
+                value.get(name).and_then(|dependency| dependency.get("condition")?.text());
             if condition == Some("service_completed_successfully") {
                 self.notes.list(Topic::OneOff, format!("services.{name}"));
             }

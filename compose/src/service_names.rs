@@ -59,10 +59,10 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
     }
     let mut used = BTreeSet::new();
     for draft in drafts.iter_mut().filter(|draft| !draft.host_network) {
-        let own_id = draft.id();
+        let app_id = draft.id();
         let quiet = known_port(ids::of_image(&draft.image)).is_some();
         let words: BTreeSet<String> = draft.words().into_iter().map(str::to_string).collect();
-        for (id, names, ports) in services.iter().filter(|(id, ..)| *id != own_id) {
+        for (id, names, ports) in services.iter().filter(|(id, ..)| *id != app_id) {
             let referenced =
                 draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
             if quiet && !referenced {
@@ -85,7 +85,7 @@ impl AppDraft {
 
     /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
     fn add_published_mappings(&mut self, used_ports: &mut PortSet) {
-        let many = self.instances.is_some_and(|instances| instances > 1);
+        let replicated = self.instances.is_some_and(|instances| instances > 1);
         for port in std::mem::take(&mut self.published) {
             let service = Some(port.host).filter(|host| *host != 0);
             let service = service.filter(|host| used_ports.insert((*host, port.protocol)));
@@ -95,9 +95,9 @@ impl AppDraft {
             }
             // Omit the host port for replicated or loopback-only ports: it allows only one instance
             // per node and is open to the whole network.
-            let host = Some(port.host).filter(|_| !many && !cluster);
-            let (inside, protocol) = (port.container_port, port.protocol);
-            let mapping = PortMapping { container_port: inside, protocol, host, service, cluster };
+            let host = Some(port.host).filter(|_| !replicated && !cluster);
+            let (container_port, protocol) = (port.container_port, port.protocol);
+            let mapping = PortMapping { container_port, protocol, host, service, cluster };
             if !self.port_mappings.contains(&mapping) {
                 self.port_mappings.push(mapping);
             }
@@ -151,16 +151,16 @@ impl AppDraft {
     }
 
     /// Assigns a service port to a mapping that has none yet, or to a new mapping.
-    fn open(&mut self, inside: u16, protocol: &'static str, service: Option<u16>) {
-        let same = |mapping: &&mut PortMapping| {
-            mapping.container_port == inside && mapping.protocol == protocol
+    fn open(&mut self, container_port: u16, protocol: &'static str, service: Option<u16>) {
+        let matches_port = |mapping: &&mut PortMapping| {
+            mapping.container_port == container_port && mapping.protocol == protocol
         };
-        let mut doors = self.port_mappings.iter_mut().filter(same);
+        let mut doors = self.port_mappings.iter_mut().filter(matches_port);
         match doors.find(|mapping| mapping.service.is_none() || service.is_none()) {
             Some(mapping) => mapping.service = mapping.service.or(service),
             None => {
                 self.port_mappings.push(PortMapping {
-                    container_port: inside,
+                    container_port,
                     protocol,
                     host: None,
                     service,
@@ -189,12 +189,12 @@ impl AppDraft {
     /// Adds host entries for `--link OTHER:NAME`. The linked container may have been deployed
     /// separately.
     fn add_links(&mut self, names: &BTreeSet<String>) {
-        for (other, name) in std::mem::take(&mut self.links) {
+        for (target, name) in std::mem::take(&mut self.links) {
             self.add_host_entry(&name);
-            if !names.contains(&other) {
+            if !names.contains(&target) {
                 self.notes.add(format!(
-                    "--link {other}: {name} resolves to the node's service ports. The app \
-                     {other} must use the linked port as its servicePort"
+                    "--link {target}: {name} resolves to the node's service ports. The app \
+                     {target} must use the linked port as its servicePort"
                 ));
             }
         }

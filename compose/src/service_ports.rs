@@ -26,11 +26,11 @@ pub fn port_conflicts(apps: &[Value], used_ports: &BTreeMap<u16, String>) -> Vec
 pub fn service_ports(app: &Value) -> Vec<u16> {
     let mappings = app.pointer("/container/portMappings").and_then(Value::as_array);
     let number = |value: &Value| value.as_u64().and_then(|port| u16::try_from(port).ok());
-    let of_container =
+    let container_ports =
         mappings.into_iter().flatten().filter_map(|entry| number(entry.get("servicePort")?));
-    let of_host = app.get("portDefinitions").and_then(Value::as_array).into_iter().flatten();
-    let of_host = of_host.filter_map(|entry| number(entry.get("port")?));
-    of_container.chain(of_host).filter(|port| *port != 0).collect()
+    let host_ports = app.get("portDefinitions").and_then(Value::as_array).into_iter().flatten();
+    let host_ports = host_ports.filter_map(|entry| number(entry.get("port")?));
+    container_ports.chain(host_ports).filter(|port| *port != 0).collect()
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ mod run;
 use crate::{TranslateError, Translation};
 use serde_json::{Value, json};
 
-/// Builds an app with the common defaults. `more` is merged in recursively.
-fn app(id: &str, image: &str, more: Value) -> Value {
+/// Builds an app with the common defaults. `overrides` is merged in recursively.
+fn app(id: &str, image: &str, overrides: Value) -> Value {
     let mut app = json!({
         "id": id,
         "cpus": 0.1,
@@ -17,13 +17,13 @@ fn app(id: &str, image: &str, more: Value) -> Value {
         "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "DOCKER", "docker": { "image": image }, "portMappings": [] },
     });
-    merge_json(&mut app, more);
+    merge_json(&mut app, overrides);
     app
 }
 
-fn merge_json(under: &mut Value, over: Value) {
-    let Value::Object(entries) = over else {
-        *under = over;
+fn merge_json(under: &mut Value, overlay: Value) {
+    let Value::Object(entries) = overlay else {
+        *under = overlay;
         return;
     };
     for (key, value) in entries {
@@ -36,9 +36,9 @@ fn merge_json(under: &mut Value, over: Value) {
 
 /// Builds the port mappings, and the upgrade strategy that fixed host ports imply.
 fn published(ports: &[(u16, u16)]) -> Value {
-    let port_mapping = |(inside, host): &(u16, u16)| {
+    let port_mapping = |(container_port, host): &(u16, u16)| {
         let host = *host;
-        json!({ "containerPort": inside, "hostPort": host, "servicePort": host })
+        json!({ "containerPort": container_port, "hostPort": host, "servicePort": host })
     };
     json!({
         "container": { "portMappings": ports.iter().map(port_mapping).collect::<Vec<_>>() },
@@ -64,8 +64,8 @@ fn persistent_volume_json(path: &str) -> Value {
 
 /// Asserts that one note contains all of `fragments`.
 fn noted(done: &Translation, fragments: &[&str]) {
-    let fits = |note: &String| fragments.iter().all(|fragment| note.contains(fragment));
-    assert!(done.notes.iter().any(fits), "{fragments:?} in {:#?}", done.notes);
+    let is_match = |note: &String| fragments.iter().all(|fragment| note.contains(fragment));
+    assert!(done.notes.iter().any(is_match), "{fragments:?} in {:#?}", done.notes);
 }
 
 fn refused(done: Result<Translation, TranslateError>, text: &str, want: &str) {

@@ -66,14 +66,14 @@ impl Labels {
         {
             return Err(format!("{label} has matchers other than Host and PathPrefix"));
         }
-        let mut found = Restrictions::default();
+        let mut restrictions = Restrictions::default();
         for (label, names) in self.of_routers(".middlewares") {
             for name in list(names) {
-                let added = self.add(&name.to_lowercase(), &mut found, 0);
+                let added = self.add(&name.to_lowercase(), &mut restrictions, 0);
                 added.map_err(|problem| format!("{label} uses '{name}', which {problem}"))?;
             }
         }
-        Ok(found)
+        Ok(restrictions)
     }
 
     fn of_routers(&self, suffix: &'static str) -> impl Iterator<Item = (&str, &str)> {
@@ -83,7 +83,12 @@ impl Labels {
         })
     }
 
-    fn add(&self, name: &str, found: &mut Restrictions, depth: u8) -> Result<(), &'static str> {
+    fn add(
+        &self,
+        name: &str,
+        restrictions: &mut Restrictions,
+        depth: u8,
+    ) -> Result<(), &'static str> {
         let prefix = format!("traefik.http.middlewares.{}.", name.trim_end_matches("@docker"));
         let settings =
             self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
@@ -93,7 +98,7 @@ impl Labels {
         }
         for (setting, value) in settings {
             match setting {
-                "basicauth.users" => set(&mut found.auth, basic_auth(value)?)?,
+                "basicauth.users" => set(&mut restrictions.auth, basic_auth(value)?)?,
                 "basicauth.realm" | "basicauth.removeheader"
                     if self.0.contains_key(&format!("{prefix}basicauth.users")) => {}
                 "ipallowlist.sourcerange" | "ipwhitelist.sourcerange" => {
@@ -102,10 +107,11 @@ impl Labels {
                     {
                         return Err("has an invalid source range");
                     }
-                    set(&mut found.networks, networks.join(" "))?;
+                    set(&mut restrictions.networks, networks.join(" "))?;
                 }
                 "chain.middlewares" if depth == 0 => {
-                    list(value).try_for_each(|name| self.add(&name.to_lowercase(), found, 1))?;
+                    list(value)
+                        .try_for_each(|name| self.add(&name.to_lowercase(), restrictions, 1))?;
                 }
                 _ if HARMLESS.contains(&setting.split('.').next().unwrap_or_default()) => {}
                 _ => return Err("bramble cannot enforce"),
@@ -121,7 +127,7 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
 
 fn set(slot: &mut Option<String>, value: String) -> Result<(), &'static str> {
     match slot.replace(value.clone()) {
-        Some(earlier) if earlier != value => Err("cannot be combined with another of its kind"),
+        Some(previous) if previous != value => Err("cannot be combined with another of its kind"),
         _ => Ok(()),
     }
 }

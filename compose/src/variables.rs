@@ -104,20 +104,20 @@ impl<'a> Variables<'a> {
         if rest.is_empty() {
             return Ok(self.plain(name));
         }
-        let (operator, other) = match rest.strip_prefix(':') {
+        let (operator, operand) = match rest.strip_prefix(':') {
             Some(rest) => (rest.chars().next(), rest.get(1..)),
             None => (rest.chars().next(), rest.get(1..)),
         };
         let value = self.get(name).filter(|value| !rest.starts_with(':') || !value.is_empty());
-        let other = other.unwrap_or_default();
+        let operand = operand.unwrap_or_default();
         match (operator, value) {
             (Some('-' | '?'), Some(value)) => Ok(value),
-            (Some('-'), None) => self.filled(other, depth + 1),
+            (Some('-'), None) => self.filled(operand, depth + 1),
             (Some('?'), None) => {
-                let reason = if other.is_empty() { "required by the file" } else { other };
+                let reason = if operand.is_empty() { "required by the file" } else { operand };
                 Err(format!("variable {name} is not set: {reason}"))
             }
-            (Some('+'), Some(_)) => self.filled(other, depth + 1),
+            (Some('+'), Some(_)) => self.filled(operand, depth + 1),
             (Some('+'), None) => Ok(String::new()),
             _ => {
                 Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign"))

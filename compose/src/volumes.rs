@@ -94,8 +94,12 @@ impl Mount {
         let bytes = source.as_bytes();
         let drive = bytes.get(1) == Some(&b':') && source.starts_with(|c: char| c.is_alphabetic());
         // Only the author's shell can expand `$PWD` and similar.
-        let open = source.contains(['$', '`', '<', '%']);
-        if drive || open || source.starts_with(['.', '~', '\\']) || source.starts_with("//") {
+        let has_placeholder = source.contains(['$', '`', '<', '%']);
+        if drive
+            || has_placeholder
+            || source.starts_with(['.', '~', '\\'])
+            || source.starts_with("//")
+        {
             SourceKind::Local
         } else if source.starts_with('/') {
             SourceKind::Host
@@ -133,7 +137,7 @@ impl AppDraft {
             "" if mount.source.starts_with('/') => "/",
             source => source,
         };
-        if self.is_needless(source, location) {
+        if self.skip_irrelevant_mount(source, location) {
             return Ok(());
         }
         let item = format!("{source} of {}", self.name);
@@ -175,7 +179,7 @@ impl AppDraft {
     }
 
     /// Returns whether a host path is meaningless in bramble, and adds a note if so.
-    fn is_needless(&mut self, source: &str, location: &str) -> bool {
+    fn skip_irrelevant_mount(&mut self, source: &str, location: &str) -> bool {
         if ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&source) {
             self.notes.list(Topic::TimeZone, format!("{source} of {}", self.name));
             return true;

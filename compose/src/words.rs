@@ -52,9 +52,9 @@ pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), TranslateError> {
     let commands = read(text, false)?;
     let last_index = commands.iter().position(|command| !command.line_end);
     let end = last_index.map_or(commands.len(), |last| last + 1);
-    let cut = commands.len() > end;
+    let truncated = commands.len() > end;
     let words = commands.into_iter().take(end).flat_map(|command| command.words);
-    Ok((words.map(|word| word.text).collect(), cut))
+    Ok((words.map(|word| word.text).collect(), truncated))
 }
 
 #[derive(Default)]
@@ -152,17 +152,17 @@ impl Reader<'_> {
         }
     }
 
-    fn single(&mut self, mark: char, closing: &[char]) -> Result<(), TranslateError> {
-        self.skip(mark);
-        let end = self.rest.find(closing).ok_or_else(|| TranslateError::Unclosed(mark.into()))?;
+    fn single(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
+        self.skip(quote);
+        let end = self.rest.find(closing).ok_or_else(|| TranslateError::Unclosed(quote.into()))?;
         self.word.get_or_insert_default().text.push_str(&self.rest[..end]);
         self.rest = &self.rest[end..];
-        self.rest.chars().next().into_iter().for_each(|mark| self.skip(mark));
+        self.rest.chars().next().into_iter().for_each(|quote| self.skip(quote));
         Ok(())
     }
 
-    fn double(&mut self, mark: char, closing: &[char]) -> Result<(), TranslateError> {
-        self.skip(mark);
+    fn double(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
+        self.skip(quote);
         self.word.get_or_insert_default();
         while let Some(next) = self.rest.chars().next() {
             match next {
@@ -181,7 +181,7 @@ impl Reader<'_> {
                 _ => self.keep(next),
             }
         }
-        Err(TranslateError::Unclosed(mark.into()))
+        Err(TranslateError::Unclosed(quote.into()))
     }
 
     /// Reads an expansion: `$NAME`, `${NAME}`, `$(command)` or a command in backticks.
@@ -231,8 +231,8 @@ fn continued(text: &str) -> Option<&str> {
 /// Returns the length of the expansion that starts with `$`, or 1 for a lone dollar sign.
 fn expansion_length(text: &str) -> Result<usize, TranslateError> {
     let name = |text: &str| {
-        let other = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-        text.find(other).unwrap_or(text.len())
+        let ends_name = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+        text.find(ends_name).unwrap_or(text.len())
     };
     let after = &text[1..];
     match after.chars().next() {
@@ -318,8 +318,9 @@ mod tests {
 
     #[test]
     fn unclosed_delimiter_is_reported() {
-        for (text, mark) in [("a 'b", "'"), ("a \"b", "\""), ("$(a", "$("), ("\"${a\"", "${")] {
-            assert_eq!(commands(text), Err(TranslateError::Unclosed(mark.into())), "{text}");
+        for (text, delimiter) in [("a 'b", "'"), ("a \"b", "\""), ("$(a", "$("), ("\"${a\"", "${")]
+        {
+            assert_eq!(commands(text), Err(TranslateError::Unclosed(delimiter.into())), "{text}");
         }
     }
 

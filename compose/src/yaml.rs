@@ -94,15 +94,17 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
         YamlData::Value(Scalar::String(text)) => Value::Text(text.into_owned()),
         YamlData::Value(Scalar::Boolean(yes)) => Value::Text(yes.to_string()),
         YamlData::Value(Scalar::Integer(number)) => {
-            let same = |text: &str| text.parse() == Ok(number);
+            let is_same_number = |text: &str| text.parse() == Ok(number);
             Value::Text(
-                source_number(lines, line, column, same).unwrap_or_else(|| number.to_string()),
+                source_number(lines, line, column, is_same_number)
+                    .unwrap_or_else(|| number.to_string()),
             )
         }
         YamlData::Value(Scalar::FloatingPoint(number)) => {
-            let same = |text: &str| text.parse() == Ok(number.into_inner());
+            let is_same_number = |text: &str| text.parse() == Ok(number.into_inner());
             Value::Text(
-                source_number(lines, line, column, same).unwrap_or_else(|| number.to_string()),
+                source_number(lines, line, column, is_same_number)
+                    .unwrap_or_else(|| number.to_string()),
             )
         }
         YamlData::Sequence(items) => {
@@ -132,14 +134,14 @@ fn source_number(
     lines: &[&str],
     line: usize,
     column: usize,
-    same: impl Fn(&str) -> bool,
+    is_same_number: impl Fn(&str) -> bool,
 ) -> Option<String> {
     let text = lines.get(line.checked_sub(1)?)?;
     let text = Some(text).filter(|text| text.len() <= LINE_MAX)?;
     let (start, _) = text.char_indices().nth(column)?;
     let is_delimiter = |c: char| !c.is_ascii_alphanumeric() && !"+-._".contains(c);
     let token = text[start..].split(is_delimiter).next()?;
-    same(token).then(|| token.to_string())
+    is_same_number(token).then(|| token.to_string())
 }
 
 /// Resolves YAML merge keys (`<<`). Explicit keys take precedence, followed by the merged mappings
@@ -158,11 +160,11 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, Translate
             _ => vec![merge],
         };
         for table in tables {
-            let Value::Mapping(more) = table.value else {
+            let Value::Mapping(merged_entries) = table.value else {
                 let problem = "<< requires an alias (*name) of a mapping, or a list of them".into();
                 return Err(TranslateError::Line { line, problem });
             };
-            for (name, value) in more {
+            for (name, value) in merged_entries {
                 if keys.insert(name.clone()) {
                     entries.push((name, value));
                 }

@@ -169,8 +169,8 @@ mod tests {
         let long = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a, ".repeat(10_000));
         assert!(refusal(&long).contains("4 MiB"), "{}", refusal(&long));
         let blocks: String = (0..60).map(|n| format!("{}a:\n", " ".repeat(n))).collect();
-        let both = format!("{blocks}{}{}", " ".repeat(60), "[".repeat(255));
-        for deep in [both, "- ".repeat(100_000), "[".repeat(200), "? ".repeat(50_000)] {
+        let mixed = format!("{blocks}{}{}", " ".repeat(60), "[".repeat(255));
+        for deep in [mixed, "- ".repeat(100_000), "[".repeat(200), "? ".repeat(50_000)] {
             check(&deep).unwrap_err();
         }
     }

@@ -185,8 +185,9 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
         .values()
         .filter_map(|instance| job_pending_too_long(state, instance, now))
         .collect();
-    let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
-    let waiting = waiting.into_iter().map(waits);
+    let pending_alert =
+        |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
+    let waiting = waiting.into_iter().map(pending_alert);
     agent_alerts.chain(apps).chain(jobs).chain(waiting).collect()
 }
 
@@ -198,10 +199,10 @@ fn job_pending_too_long<'a>(
     now: Time,
 ) -> Option<&'a JobName> {
     let run = instance.owner.run().filter(|run| instance.is_waiting() && run.delay.until <= now)?;
-    let record = state.jobs.get(&run.job).filter(|of| of.job.trigger != Trigger::Single)?;
+    let record = state.jobs.get(&run.job).filter(|entry| entry.job.trigger != Trigger::Single)?;
     let since = instance.since.max(run.delay.until);
-    let long = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(instance);
-    long.then_some(&record.job.name)
+    let overdue = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(instance);
+    overdue.then_some(&record.job.name)
 }
 
 /// Returns whether a job's failure raises an alert. The user who started a one-off run has already
@@ -229,18 +230,18 @@ fn node_alerts(vitals: &Vitals) -> Vec<AlertKind> {
 pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKind> {
     let id = &record.app.id;
     // A crash-looping task may run briefly between two failures.
-    let again = record.failures.values().map(|failures| failures.count).sum::<u32>() > 1
+    let crash_looping = record.failures.values().map(|failures| failures.count).sum::<u32>() > 1
         && record.failures.values().any(|entry| now.since_ms(entry.last) < FAILURE_WINDOW_MS);
-    if again || (record.delay.until > now && record.last_failure.is_some()) {
+    if crash_looping || (record.delay.until > now && record.last_failure.is_some()) {
         return Some(AlertKind::AppFails { machines: record.failures.len() });
     }
     if state.staged_rollout(id).is_some() {
         return Some(AlertKind::AwaitingPromotion);
     }
-    let waits = state
+    let overdue = state
         .instances_of(id)
         .any(|entry| entry.is_waiting() && now.since_ms(entry.since) > PENDING_ALERT_MS);
-    waits.then(|| AlertKind::AppPending {
+    overdue.then(|| AlertKind::AppPending {
         for_secret: !state.missing_secrets(&record.app).is_empty(),
     })
 }

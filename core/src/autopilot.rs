@@ -59,9 +59,9 @@ pub fn next_change(leader_id: &NodeId, masters: &[MasterStatus]) -> Option<Membe
     if let Some(change) = remove_departed(leader_id, masters, &voters) {
         return Some(change);
     }
-    let outside = masters.iter().find(|m| m.admitted && m.raft_role == RaftRole::NonMember);
-    if let Some(fresh) = outside {
-        return Some(MembershipChange::AddLearner(fresh.id.clone()));
+    let non_member = masters.iter().find(|m| m.admitted && m.raft_role == RaftRole::NonMember);
+    if let Some(candidate) = non_member {
+        return Some(MembershipChange::AddLearner(candidate.id.clone()));
     }
     let ready = candidates(masters);
     let lost_voters =
@@ -69,12 +69,12 @@ pub fn next_change(leader_id: &NodeId, masters: &[MasterStatus]) -> Option<Membe
     if let Some(lost) = lost_voters.iter().find(|id| *id != leader_id) {
         return replace(&voters, lost, &ready).or_else(|| shrink(&voters, &lost_voters));
     }
-    let more = target_voter_count(voters.len() + ready.len()).saturating_sub(voters.len());
-    if more == 0 {
+    let vacancies = target_voter_count(voters.len() + ready.len()).saturating_sub(voters.len());
+    if vacancies == 0 {
         return None;
     }
     Some(MembershipChange::SetVoters(
-        voters.into_iter().chain(ready.into_iter().take(more)).collect(),
+        voters.into_iter().chain(ready.into_iter().take(vacancies)).collect(),
     ))
 }
 
@@ -92,18 +92,18 @@ fn remove_departed(
     if let Some(change) = replace(voters, &parting.id, &ready) {
         return Some(change);
     }
-    let mut left = voters.clone();
-    left.remove(&parting.id);
+    let mut remaining = voters.clone();
+    remaining.remove(&parting.id);
     // An even number of voters tolerates no more failures than the next lower odd number, so a
     // second voter is demoted. The leader is never chosen.
-    if left.len().is_multiple_of(2) && left.len() > 1 {
-        let spare =
-            masters.iter().filter(|m| left.contains(&m.id) && m.id != *leader_id).max_by_key(
+    if remaining.len().is_multiple_of(2) && remaining.len() > 1 {
+        let surplus =
+            masters.iter().filter(|m| remaining.contains(&m.id) && m.id != *leader_id).max_by_key(
                 |m| (m.liveness == Liveness::Gone, m.liveness == Liveness::Unsure, &m.id),
             )?;
-        left.remove(&spare.id);
+        remaining.remove(&surplus.id);
     }
-    (!left.is_empty()).then_some(MembershipChange::SetVoters(left))
+    (!remaining.is_empty()).then_some(MembershipChange::SetVoters(remaining))
 }
 
 /// Replaces the voter `lost` with the first candidate.
@@ -115,11 +115,11 @@ fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option
 
 /// Drops dead voters if the remaining set then tolerates more failures.
 fn shrink(voters: &BTreeSet<NodeId>, lost_voters: &BTreeSet<NodeId>) -> Option<MembershipChange> {
-    let left: BTreeSet<NodeId> = voters.difference(lost_voters).cloned().collect();
-    let borne_now = left.len().checked_sub(voters.len() / 2 + 1)?;
-    let borne_then = left.len().saturating_sub(1) / 2;
-    (!left.len().is_multiple_of(2) && borne_then > borne_now)
-        .then_some(MembershipChange::SetVoters(left))
+    let remaining: BTreeSet<NodeId> = voters.difference(lost_voters).cloned().collect();
+    let borne_now = remaining.len().checked_sub(voters.len() / 2 + 1)?;
+    let borne_then = remaining.len().saturating_sub(1) / 2;
+    (!remaining.len().is_multiple_of(2) && borne_then > borne_now)
+        .then_some(MembershipChange::SetVoters(remaining))
 }
 
 /// Returns the largest allowed odd number of voters for this many masters.

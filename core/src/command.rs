@@ -229,7 +229,7 @@ impl Command {
     }
 
     pub fn disk_priority(&self) -> DiskPriority {
-        let stops = |change: &AppChange| match change {
+        let is_stop = |change: &AppChange| match change {
             AppChange::Remove(_) => true,
             AppChange::Update(app) => app.instances == 0,
             AppChange::Reuse { instances, .. } => *instances == 0,
@@ -237,9 +237,12 @@ impl Command {
         };
         let removes = |change: &GroupChange| matches!(change, GroupChange::Remove(_));
         match self {
-            Command::ChangeApps { changes, .. } if !changes.iter().all(stops) => DiskPriority::Adds,
+            Command::ChangeApps { changes, .. } if !changes.iter().all(is_stop) => {
+                DiskPriority::Adds
+            }
             Command::ChangeGroup { groups, apps, .. }
-                if !apps.iter().all(stops) || (apps.is_empty() && !groups.iter().all(removes)) =>
+                if !apps.iter().all(is_stop)
+                    || (apps.is_empty() && !groups.iter().all(removes)) =>
             {
                 DiskPriority::Adds
             }
@@ -328,8 +331,8 @@ impl AppChange {
     pub fn compact(self, state: &State) -> AppChange {
         let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
         let stored = state.definition(&app.id, app.version);
-        let same = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
-        if !stored.is_some_and(same) {
+        let only_scaled = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
+        if !stored.is_some_and(only_scaled) {
             return self;
         }
         AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }

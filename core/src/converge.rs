@@ -42,12 +42,16 @@ pub fn converge(
     observed: &BTreeMap<TaskId, ObservedState>,
 ) -> Vec<Action> {
     let mut actions = Vec::new();
-    for (task_id, want) in desired {
-        match (want.run, observed.get(task_id)) {
+    for (task_id, desired_task) in desired {
+        match (desired_task.run, observed.get(task_id)) {
             (true, None) => actions.push(Action::Start(task_id.clone())),
             (false, None) => actions.push(Action::ReportNeverStarted(task_id.clone())),
-            (false, Some(ObservedState::Starting | ObservedState::Running)) => actions
-                .push(Action::Stop { task_id: task_id.clone(), grace_ms: want.kill_grace_ms }),
+            (false, Some(ObservedState::Starting | ObservedState::Running)) => {
+                actions.push(Action::Stop {
+                    task_id: task_id.clone(),
+                    grace_ms: desired_task.kill_grace_ms,
+                })
+            }
             _ => {}
         }
     }
@@ -77,7 +81,7 @@ mod tests {
         let id = TaskId::new("t");
         let start = || Some(Action::Start(id.clone()));
         let stop = |grace_ms| Some(Action::Stop { task_id: id.clone(), grace_ms });
-        let never = || Some(Action::ReportNeverStarted(id.clone()));
+        let never_started = || Some(Action::ReportNeverStarted(id.clone()));
         let forget = || Some(Action::Forget(id.clone()));
         use ObservedState::*;
         let cases = [
@@ -87,7 +91,7 @@ mod tests {
             // The exit is being reported to the master, which then decides.
             (Some(true), Some(Stopping), None),
             (Some(true), Some(Exited), None),
-            (Some(false), None, never()),
+            (Some(false), None, never_started()),
             (Some(false), Some(Starting), stop(7)),
             (Some(false), Some(Running), stop(7)),
             (Some(false), Some(Stopping), None),
@@ -137,8 +141,8 @@ mod tests {
             perform(&converge(&desired, &observed), &mut observed);
             prop_assert_eq!(converge(&desired, &observed), vec![]);
             prop_assert!(observed.keys().eq(desired.keys()));
-            for (id, want) in &desired {
-                prop_assert!(want.run || observed[id] == ObservedState::Exited);
+            for (id, desired_task) in &desired {
+                prop_assert!(desired_task.run || observed[id] == ObservedState::Exited);
             }
         }
     }

@@ -40,7 +40,7 @@ pub struct ExitedTask {
 /// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
 /// can run nowhere else, so it is restarted for as long as it is assigned.
 pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u64) -> Option<u64> {
-    let over = match policy.after_end {
+    let is_done = match policy.after_end {
         ExitPolicy::Always => false,
         ExitPolicy::Retry { times } => {
             exited.state == TaskState::Finished || exited.restarts >= times
@@ -52,7 +52,7 @@ pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u6
         || cluster_decides
         || exited.stopped_by_partition
         || policy.leased
-        || over;
+        || is_done;
     let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(exited.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
@@ -66,14 +66,14 @@ pub fn stop_at(policy: &DisconnectPolicy, without_ms: u64) -> Option<u64> {
 /// Returns the launch delay after an exit at `now_ms`, computed as on the masters (Marathon,
 /// section 8: every exit except a kill delays the next launch).
 pub fn delay_after(
-    earlier: LaunchDelay,
+    previous: LaunchDelay,
     state: TaskState,
     strategy: &BackoffStrategy,
     now_ms: u64,
 ) -> LaunchDelay {
     match state.delays_launch() {
-        true => after_failure(earlier, strategy, Time(now_ms)),
-        false => earlier,
+        true => after_failure(previous, strategy, Time(now_ms)),
+        false => previous,
     }
 }
 
@@ -190,17 +190,17 @@ mod tests {
 
     #[test]
     fn the_label_is_keep_or_a_time() {
-        let read = |value: &str| {
+        let parse_label = |value: &str| {
             let mut app = App::with_defaults(AppId::new("/a"));
             app.labels.insert(LABEL_ON_PARTITION.into(), value.into());
             on_partition(&app)
         };
         assert_eq!(on_partition(&App::with_defaults(AppId::new("/a"))), Ok(None));
-        assert_eq!(read("keep"), Ok(None));
-        assert_eq!(read("stop:60s"), Ok(Some(60_000)));
-        assert_eq!(read(" stop: 5m "), Ok(Some(300_000)));
+        assert_eq!(parse_label("keep"), Ok(None));
+        assert_eq!(parse_label("stop:60s"), Ok(Some(60_000)));
+        assert_eq!(parse_label(" stop: 5m "), Ok(Some(300_000)));
         for bad in ["", "stop", "stop:", "stop:0s", "stop:60", "stop:8d", "Keep", "60s"] {
-            assert!(read(bad).is_err_and(|error| error.contains("stop:60s")), "{bad}");
+            assert!(parse_label(bad).is_err_and(|error| error.contains("stop:60s")), "{bad}");
         }
     }
 

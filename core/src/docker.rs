@@ -166,17 +166,19 @@ impl Parameters {
     }
 
     fn apply_option(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
-        let bad = |expected| ParameterError::Value {
+        let invalid = |expected| ParameterError::Value {
             key: key.to_string(),
             value: value.to_string(),
             expected,
         };
         let text = || match value.is_empty() {
-            true => Err(bad("it must not be empty")),
+            true => Err(invalid("it must not be empty")),
             false => Ok(value.to_string()),
         };
         match key {
-            "env" | "e" => self.env.push(pair(value, '=').ok_or_else(|| bad("use NAME=value"))?),
+            "env" | "e" => {
+                self.env.push(pair(value, '=').ok_or_else(|| invalid("use NAME=value"))?)
+            }
             "label" | "l" => {
                 let label = pair(value, '=').unwrap_or((value.to_string(), String::new()));
                 self.labels.push(label);
@@ -184,7 +186,8 @@ impl Parameters {
             "hostname" | "h" => self.hostname = Some(text()?),
             "workdir" | "w" => {
                 let dir = Some(value).filter(|v| v.starts_with('/'));
-                self.workdir = Some(dir.ok_or_else(|| bad("use an absolute path"))?.to_string());
+                self.workdir =
+                    Some(dir.ok_or_else(|| invalid("use an absolute path"))?.to_string());
             }
             "entrypoint" => {
                 self.entrypoint = Some(match value.is_empty() {
@@ -195,25 +198,30 @@ impl Parameters {
             "user" | "u" => self.user = Some(text()?),
             "group-add" => self.groups.push(text()?),
             "add-host" => {
-                let form = "use NAME:ADDRESS, or NAME:host-gateway for the host";
-                self.hosts.push(host(value).ok_or_else(|| bad(form))?);
+                let hint = "use NAME:ADDRESS, or NAME:host-gateway for the host";
+                self.hosts.push(host(value).ok_or_else(|| invalid(hint))?);
             }
             "dns" => {
-                ::core::net::IpAddr::from_str(value).map_err(|_| bad("use an IP address"))?;
+                ::core::net::IpAddr::from_str(value).map_err(|_| invalid("use an IP address"))?;
                 self.dns.push(value.to_string());
             }
             "dns-search" => self.dns_search.push(text()?),
-            "ulimit" => self.ulimits.push(ulimit(value).ok_or_else(|| bad("use NAME=SOFT:HARD"))?),
+            "ulimit" => {
+                self.ulimits.push(ulimit(value).ok_or_else(|| invalid("use NAME=SOFT:HARD"))?)
+            }
             "cap-add" | "cap-drop" => {
-                let capability_name = capability(value).ok_or_else(|| bad("unknown capability"))?;
+                let capability_name =
+                    capability(value).ok_or_else(|| invalid("unknown capability"))?;
                 let list = if key == "cap-add" { &mut self.cap_add } else { &mut self.cap_drop };
                 list.push(capability_name);
             }
-            "read-only" => self.read_only = flag(value).ok_or_else(|| bad("use true or false"))?,
-            "privileged" => {
-                self.privileged = flag(value).ok_or_else(|| bad("use true or false"))?
+            "read-only" => {
+                self.read_only = flag(value).ok_or_else(|| invalid("use true or false"))?
             }
-            _ => return self.apply_uncommon_option(key, value, &bad),
+            "privileged" => {
+                self.privileged = flag(value).ok_or_else(|| invalid("use true or false"))?
+            }
+            _ => return self.apply_uncommon_option(key, value, &invalid),
         }
         Ok(())
     }
@@ -222,20 +230,20 @@ impl Parameters {
         &mut self,
         key: &str,
         value: &str,
-        bad: &dyn Fn(&'static str) -> ParameterError,
+        invalid: &dyn Fn(&'static str) -> ParameterError,
     ) -> Result<(), ParameterError> {
         match key {
             "shm-size" => {
-                self.shm_bytes = Some(bytes(value).ok_or_else(|| bad("use a size like 64m"))?)
+                self.shm_bytes = Some(bytes(value).ok_or_else(|| invalid("use a size like 64m"))?)
             }
             "pids-limit" => {
                 let limit = value.parse::<i64>().ok().filter(|l| *l >= -1 && *l != 0);
-                self.pids_limit = Some(limit.ok_or_else(|| bad("use a number"))?);
+                self.pids_limit = Some(limit.ok_or_else(|| invalid("use a number"))?);
             }
             "tmpfs" => {
                 let (path, options) = value.split_once(':').unwrap_or((value, ""));
                 if !path.starts_with('/') {
-                    return Err(bad("use an absolute path"));
+                    return Err(invalid("use an absolute path"));
                 }
                 let options = options.split(',').filter(|o| !o.is_empty());
                 self.tmpfs.push((path.to_string(), options.map(str::to_string).collect()));
@@ -244,7 +252,7 @@ impl Parameters {
                 let relative = value.starts_with(['.', '~', '$']);
                 let is_named_volume = !value.starts_with('/') && value.contains(':');
                 self.volumes.push(volume(value).ok_or_else(|| {
-                    bad(if relative {
+                    invalid(if relative {
                         "use an absolute host path: /HOST:/CONTAINER[:ro]"
                     } else if is_named_volume {
                         "use a persistent volume instead of a named volume: add \
@@ -263,24 +271,25 @@ impl Parameters {
                 let is_namespaced =
                     |name: &str| NAMESPACED.iter().any(|prefix| name.starts_with(prefix));
                 let setting = pair(value, '=').filter(|(name, _)| is_namespaced(name));
-                let form = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
-                self.sysctls.push(setting.ok_or_else(|| bad(form))?);
+                let hint = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
+                self.sysctls.push(setting.ok_or_else(|| invalid(hint))?);
             }
             "stop-signal" => self.stop_signal = Some(value.to_string()),
             "oom-score-adj" => {
                 let score = value.parse::<i32>().ok().filter(|s| (0..=1000).contains(s));
-                self.oom_score_adj = Some(score.ok_or_else(|| bad("use 0 to 1000"))?);
+                self.oom_score_adj = Some(score.ok_or_else(|| invalid("use 0 to 1000"))?);
             }
-            "device" => self
-                .devices
-                .push(device(value).ok_or_else(|| bad("use /dev/HOST[:/dev/CONTAINER][:rwm]"))?),
+            "device" => self.devices.push(
+                device(value).ok_or_else(|| invalid("use /dev/HOST[:/dev/CONTAINER][:rwm]"))?,
+            ),
             "memory-swap" => {
                 let limit = if value == "-1" { Some(-1) } else { signed(value) };
-                self.memory_swap = Some(limit.ok_or_else(|| bad("use a size like 512m, or -1"))?);
+                self.memory_swap =
+                    Some(limit.ok_or_else(|| invalid("use a size like 512m, or -1"))?);
             }
-            "init" => self.init = flag(value).ok_or_else(|| bad("use true or false"))?,
+            "init" => self.init = flag(value).ok_or_else(|| invalid("use true or false"))?,
             "security-opt" => self.apply_security_opt(value).ok_or_else(|| {
-                bad("use no-new-privileges, seccomp=unconfined or apparmor=unconfined")
+                invalid("use no-new-privileges, seccomp=unconfined or apparmor=unconfined")
             })?,
             "net" | "network" => self.network = Some(value.to_string()),
             _ => return Err(ParameterError::Unknown { key: key.to_string() }),
@@ -370,7 +379,9 @@ mod tests {
         assert_eq!(got.ulimits, [want]);
         assert_eq!(got.cap_drop, ["CAP_NET_RAW"]);
         assert_eq!(got.shm_bytes, Some(64 << 20));
-        let volume = |host: &str, inside: &str, rw| (host.to_string(), inside.to_string(), rw);
+        let volume = |host: &str, container_path: &str, rw| {
+            (host.to_string(), container_path.to_string(), rw)
+        };
         let volumes = [
             volume("/a", "/b", false),
             volume("/srv/new", "/data", true),
@@ -378,9 +389,9 @@ mod tests {
         ];
         assert_eq!(got.volumes, volumes);
         assert_eq!((got.memory_swap, got.init, got.no_new_privileges), (Some(2 << 30), true, true));
-        let device = |inside: &str, access: &str| HostDevice {
+        let device = |container_path: &str, access: &str| HostDevice {
             host_path: "/dev/ttyUSB0".into(),
-            container_path: inside.into(),
+            container_path: container_path.into(),
             access: access.into(),
         };
         assert_eq!(got.devices, [device("/dev/ttyUSB0", "rwm"), device("/dev/zigbee", "rw")]);
@@ -406,8 +417,8 @@ mod tests {
             ("restart", "sometimes", false),
             ("cpu-shares", "many", false),
         ] {
-            let found = validate_ignored_option(&(key.into(), value.into()));
-            assert_eq!(found.is_ok(), understood, "{key}={value}");
+            let result = validate_ignored_option(&(key.into(), value.into()));
+            assert_eq!(result.is_ok(), understood, "{key}={value}");
             assert!(parse(&[(key, value)]).is_ok(), "{key}={value} of an app that is there");
         }
     }

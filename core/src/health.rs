@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn overall_health_needs_every_check() {
-        let of = |alive| CheckHealth { alive, ..CheckHealth::default() };
+        let health = |alive| CheckHealth { alive, ..CheckHealth::default() };
         let cases = [
             (vec![], None),
             (vec![None], None),
@@ -186,7 +186,7 @@ mod tests {
             (vec![None, Some(false)], Some(false)),
         ];
         for (alive, expected) in cases {
-            let checks: Vec<_> = alive.iter().copied().map(of).collect();
+            let checks: Vec<_> = alive.iter().copied().map(health).collect();
             assert_eq!(overall(&checks), expected, "{alive:?}");
         }
     }

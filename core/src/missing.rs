@@ -38,11 +38,11 @@ pub(crate) fn addable(
     let stable_count =
         state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
     let max_instances = app.instances.max(record.app.instances).max(stable_count);
-    let more = fresh_room(state, app, max_instances).min(headroom - woken.len());
-    let back = reusable_retained(state, app, more);
-    let fresh = more - back.len();
-    woken.extend(back);
-    (woken, fresh)
+    let additional = new_instance_capacity(state, app, max_instances).min(headroom - woken.len());
+    let reused = reusable_retained(state, app, additional);
+    let new_count = additional - reused.len();
+    woken.extend(reused);
+    (woken, new_count)
 }
 
 /// Returns how many instances of an app's current version would be added now.
@@ -60,8 +60,8 @@ pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
 }
 
 fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> u32 {
-    let (woken, fresh) = addable(state, record, version, desired, desired as usize);
-    u32::try_from(woken.len() + fresh).unwrap_or(desired)
+    let (woken, new_count) = addable(state, record, version, desired, desired as usize);
+    u32::try_from(woken.len() + new_count).unwrap_or(desired)
 }
 
 /// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
@@ -81,7 +81,7 @@ fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
 /// Returns how many entirely new instances an app may get. An app with volumes has at most `max_instances`
 /// instances in total, including stopping instances, which are reused once they have stopped.
 /// Instances of a version without volumes do not count.
-fn fresh_room(state: &State, app: &App, max_instances: u32) -> usize {
+fn new_instance_capacity(state: &State, app: &App, max_instances: u32) -> usize {
     if !app.is_resident() {
         return usize::MAX;
     }
@@ -95,8 +95,8 @@ fn fresh_room(state: &State, app: &App, max_instances: u32) -> usize {
         Goal::Stopped => i.reservation.as_ref().is_some_and(|r| r.fits(app)),
         Goal::Decommissioned => false,
     };
-    let have = state.instances_of(&app.id).filter(counts).count();
-    (max_instances as usize).saturating_sub(have)
+    let existing = state.instances_of(&app.id).filter(counts).count();
+    (max_instances as usize).saturating_sub(existing)
 }
 
 /// Returns up to `count` instances whose retained data an app can reuse, newest first. The app does

@@ -1,7 +1,7 @@
 //! Finds the running tasks that can be resized to their app's new size on their agent.
 
 use crate::model::{
-    AgentId, App, AppId, AppRecord, Goal, Instance, InstanceId, State, TaskPlace, TaskState,
+    AgentId, App, AppId, AppRecord, Goal, Instance, InstanceId, State, TaskPlacement, TaskState,
     Unresizable, Usage,
 };
 use crate::scheduler;
@@ -16,15 +16,15 @@ impl State {
         let outdated = |i: &&Instance| i.goal == Goal::Running && !self.is_current(i);
         let mut placed = self.placed_under(app);
         let mut used: BTreeMap<&AgentId, Usage> = BTreeMap::new();
-        let mut verdicts = Vec::new();
+        let mut results = Vec::new();
         for instance in self.instances_of(app_id).filter(outdated) {
             let verdict = self.verdict(record, instance, &mut used, &placed);
             if let (Ok(()), Some(task)) = (&verdict, &instance.task) {
                 placed.push(self.place_of(task));
             }
-            verdicts.push((instance.id.clone(), verdict));
+            results.push((instance.id.clone(), verdict));
         }
-        verdicts
+        results
     }
 
     fn verdict<'a>(
@@ -32,7 +32,7 @@ impl State {
         record: &AppRecord,
         instance: &'a Instance,
         used: &mut BTreeMap<&'a AgentId, Usage>,
-        placed: &[TaskPlace],
+        placed: &[TaskPlacement],
     ) -> Result<(), Unresizable> {
         let app = &record.app;
         // A later version may have been rolled back, so compare the definition of the task's own
@@ -65,7 +65,7 @@ impl State {
     }
 
     /// Returns the placements of the tasks that have the app's current configuration.
-    fn placed_under(&self, app: &App) -> Vec<TaskPlace> {
+    fn placed_under(&self, app: &App) -> Vec<TaskPlacement> {
         let current = |i: &&Instance| self.is_current(i);
         let tasks = self.instances_of(&app.id).filter(current).filter_map(|i| i.task.as_ref());
         tasks.map(|task| self.place_of(task)).collect()

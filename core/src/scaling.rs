@@ -126,9 +126,11 @@ impl LoadHistory {
             let reason = format!("below the minimum of {} instances", policy.min);
             return Some(ScaleDecision { instances: policy.min, reason });
         }
-        let more = self.rising(instances).map(|need| count(need / TOLERANCE));
-        if let Some(more) = more.map(|more| more.min(policy.max)).filter(|more| *more > instances) {
-            return Some(scaling(more));
+        let desired = self.rising(instances).map(|need| count(need / TOLERANCE));
+        if let Some(desired) =
+            desired.map(|desired| desired.min(policy.max)).filter(|desired| *desired > instances)
+        {
+            return Some(scaling(desired));
         }
         let enough = count(self.peak_need(now)?).clamp(policy.min, policy.max);
         (enough < instances).then(|| scaling(enough))
@@ -180,7 +182,7 @@ fn count(need: f64) -> u32 {
 
 /// Returns how many instances the load needs to meet the targets, and a description of the load.
 fn need(policy: &Policy, load: &Load) -> (f64, String) {
-    let each = policy.targets.iter().map(|(measure, target)| {
+    let per_target = policy.targets.iter().map(|(measure, target)| {
         let running = f64::from(load.running.max(1));
         match measure {
             Measure::Rate => (
@@ -221,7 +223,7 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
         let formatted = if value < 1e12 { format!("{value:.1}") } else { format!("{value:.1e}") };
         (value / target, format!("{name} is {formatted} (target {target} per instance)"))
     });
-    each.chain(custom_metric).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
+    per_target.chain(custom_metric).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
 }
 
 /// Returns whether the autoscaler set the app's current instance count.
@@ -292,106 +294,108 @@ mod tests {
 
     #[test]
     fn a_step_up_is_followed_at_once_and_a_step_down_after_a_minute() {
-        let mut world = World::new(&[(Measure::Rate, 100.0)]);
-        world.rate(100, |_| 0.0);
-        world.rate(100, |_| 500.0);
-        assert_eq!(world.changes, [(102, 5)]);
-        world.rate(100, |_| 0.0);
-        let (at, instances) = *world.changes.last().expect("a change");
-        assert!((260..=270).contains(&at), "{:?}", world.changes);
+        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        sim.rate(100, |_| 0.0);
+        sim.rate(100, |_| 500.0);
+        assert_eq!(sim.changes, [(102, 5)]);
+        sim.rate(100, |_| 0.0);
+        let (at, instances) = *sim.changes.last().expect("a change");
+        assert!((260..=270).contains(&at), "{:?}", sim.changes);
         assert_eq!(instances, 1);
     }
 
     #[test]
     fn a_slow_wave_does_not_make_it_flap() {
-        let mut world = World::new(&[(Measure::Rate, 100.0)]);
+        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
         // One hour of load with a ten-minute period.
-        world.rate(3600, |second| 250.0 + 200.0 * (second / 600.0 * std::f64::consts::TAU).sin());
-        let reversals =
-            world.changes.windows(3).filter(|of| (of[0].1 < of[1].1) != (of[1].1 < of[2].1));
-        assert!(reversals.count() <= 12, "{:?}", world.changes);
+        sim.rate(3600, |second| 250.0 + 200.0 * (second / 600.0 * std::f64::consts::TAU).sin());
+        let reversals = sim
+            .changes
+            .windows(3)
+            .filter(|window| (window[0].1 < window[1].1) != (window[1].1 < window[2].1));
+        assert!(reversals.count() <= 12, "{:?}", sim.changes);
         // The load fluctuates around the capacity of two instances.
-        let mut world = World::new(&[(Measure::Rate, 100.0)]);
-        world.rate(3600, |second| if (second as u64).is_multiple_of(3) { 235.0 } else { 185.0 });
-        assert!(world.changes.len() <= 2, "{:?}", world.changes);
+        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        sim.rate(3600, |second| if (second as u64).is_multiple_of(3) { 235.0 } else { 185.0 });
+        assert!(sim.changes.len() <= 2, "{:?}", sim.changes);
     }
 
     #[test]
     fn incomplete_samples_never_scale_down() {
-        let mut world = World::new(&[(Measure::Rate, 100.0)]);
-        world.rate(10, |_| 500.0);
+        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        sim.rate(10, |_| 500.0);
         for _ in 0..600 {
-            world.second(Load::default());
+            sim.second(Load::default());
         }
-        assert_eq!(world.instances, 5);
-        world.rate(70, |_| 0.0);
-        assert_eq!(world.instances, 1);
+        assert_eq!(sim.instances, 5);
+        sim.rate(70, |_| 0.0);
+        assert_eq!(sim.instances, 1);
     }
 
     #[test]
     fn the_highest_need_counts_and_limits_hold() {
-        let mut world = World::new(&[(Measure::Rate, 100.0), (Measure::Cpu, 50.0)]);
+        let mut sim = World::new(&[(Measure::Rate, 100.0), (Measure::Cpu, 50.0)]);
         for _ in 0..5 {
             let load = Load { rate: 100.0, cpu_percent: 200.0, complete: true, ..Load::default() };
-            world.second(load);
+            sim.second(load);
         }
-        assert_eq!(world.instances, 4);
-        world.rate(5, |_| 1e9);
-        assert_eq!(world.instances, 10);
-        world.policy.min = 12;
-        world.policy.max = 12;
-        world.rate(1, |_| 0.0);
-        assert_eq!(world.instances, 12);
-        world.instances = 0;
-        world.rate(100, |_| 1e9);
-        assert_eq!(world.instances, 0, "a user stopped it");
+        assert_eq!(sim.instances, 4);
+        sim.rate(5, |_| 1e9);
+        assert_eq!(sim.instances, 10);
+        sim.policy.min = 12;
+        sim.policy.max = 12;
+        sim.rate(1, |_| 0.0);
+        assert_eq!(sim.instances, 12);
+        sim.instances = 0;
+        sim.rate(100, |_| 1e9);
+        assert_eq!(sim.instances, 0, "a user stopped it");
     }
 
     #[test]
     fn latency_scales_up_and_down_gradually() {
-        let mut world = World::new(&[(Measure::Latency, 100.0)]);
+        let mut sim = World::new(&[(Measure::Latency, 100.0)]);
         let load = |latency_ms| Load { latency_ms, complete: true, ..Load::default() };
-        (0..3).for_each(|_| world.second(load(900.0)));
-        assert!(world.instances >= 2);
-        (0..30).for_each(|_| world.second(load(900.0)));
-        (0..200).for_each(|_| world.second(Load { concurrency: 3.0, ..load(0.0) }));
-        assert_eq!(world.instances, 10, "hanging requests do not scale down");
-        (0..70).for_each(|_| world.second(load(5.0)));
-        assert_eq!(world.instances, 9);
-        (0..1000).for_each(|_| world.second(load(5.0)));
-        assert_eq!(world.instances, 1);
+        (0..3).for_each(|_| sim.second(load(900.0)));
+        assert!(sim.instances >= 2);
+        (0..30).for_each(|_| sim.second(load(900.0)));
+        (0..200).for_each(|_| sim.second(Load { concurrency: 3.0, ..load(0.0) }));
+        assert_eq!(sim.instances, 10, "hanging requests do not scale down");
+        (0..70).for_each(|_| sim.second(load(5.0)));
+        assert_eq!(sim.instances, 9);
+        (0..1000).for_each(|_| sim.second(load(5.0)));
+        assert_eq!(sim.instances, 1);
     }
 
     #[test]
     fn scales_to_zero_only_when_certainly_idle() {
-        let mut world = World::new(&[(Measure::Rate, 100.0)]);
-        world.policy.idle_ms = Some(5_000);
+        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        sim.policy.idle_ms = Some(5_000);
         let quiet = Load { complete: true, ..Load::default() };
         // Three cases: overlapping long requests, an unresponsive node, and a non-empty queue.
         let busy = Load { busy: true, ..quiet };
         for load in [busy, Load::default(), Load { metric: 3.0, ..quiet }] {
-            (0..60).for_each(|_| world.second(load));
+            (0..60).for_each(|_| sim.second(load));
         }
-        assert_eq!(world.changes, []);
-        (0..20).for_each(|_| world.second(quiet));
-        assert_eq!(world.changes, [(186, 0)]);
-        (0..200).for_each(|_| world.second(busy));
-        assert_eq!(world.instances, 0, "only a request wakes the app, not the autoscaler");
+        assert_eq!(sim.changes, []);
+        (0..20).for_each(|_| sim.second(quiet));
+        assert_eq!(sim.changes, [(186, 0)]);
+        (0..200).for_each(|_| sim.second(busy));
+        assert_eq!(sim.instances, 0, "only a request wakes the app, not the autoscaler");
     }
 
     #[test]
     fn custom_metrics_scale_like_built_in_ones() {
-        let mut world = World::new(&[]);
+        let mut sim = World::new(&[]);
         let (path, name) = ("/metrics".to_string(), "queue".to_string());
-        world.policy.metric = Some(Metric { path, name, shared: false, target: 10.0 });
+        sim.policy.metric = Some(Metric { path, name, shared: false, target: 10.0 });
         let load = |metric, complete| Load { metric, complete, ..Load::default() };
-        (0..3).for_each(|_| world.second(load(45.0, true)));
-        assert_eq!(world.instances, 5);
-        (0..200).for_each(|_| world.second(load(0.0, false)));
-        assert_eq!(world.instances, 5, "a missing metric does not scale down");
-        (0..3).for_each(|_| world.second(load(f64::MAX, true)));
-        assert_eq!(world.instances, 10, "an absurd value stays within the limits");
-        (0..200).for_each(|_| world.second(load(0.0, true)));
-        assert_eq!(world.instances, 1);
+        (0..3).for_each(|_| sim.second(load(45.0, true)));
+        assert_eq!(sim.instances, 5);
+        (0..200).for_each(|_| sim.second(load(0.0, false)));
+        assert_eq!(sim.instances, 5, "a missing metric does not scale down");
+        (0..3).for_each(|_| sim.second(load(f64::MAX, true)));
+        assert_eq!(sim.instances, 10, "an absurd value stays within the limits");
+        (0..200).for_each(|_| sim.second(load(0.0, true)));
+        assert_eq!(sim.instances, 1);
     }
 }

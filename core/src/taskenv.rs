@@ -140,26 +140,26 @@ impl TaskPort<'_> {
 fn ports<'a>(app: &'a App, task: &Task) -> Vec<TaskPort<'a>> {
     let mut host_ports = task.ports.iter().copied();
     if app.is_host_network() {
-        let of = |(definition, host): (&'a PortDefinition, u16)| TaskPort {
+        let to_port = |(definition, host): (&'a PortDefinition, u16)| TaskPort {
             name: definition.name.as_deref(),
             requested: definition.port,
             host: Some(host),
             inside: host,
         };
-        return app.port_definitions.iter().zip(host_ports).map(of).collect();
+        return app.port_definitions.iter().zip(host_ports).map(to_port).collect();
     }
-    let of = |(any, mapping): (u16, &'a PortMapping)| {
+    let to_port = |(fallback, mapping): (u16, &'a PortMapping)| {
         let host = mapping.host_port.and_then(|_| host_ports.next());
-        let inside = match mapping.container_port {
-            0 => host.unwrap_or(any),
+        let container_port = match mapping.container_port {
+            0 => host.unwrap_or(fallback),
             port => port,
         };
         let (name, requested) = (mapping.name.as_deref(), mapping.container_port);
-        TaskPort { name, requested, host, inside }
+        TaskPort { name, requested, host, inside: container_port }
     };
     // Nothing else listens in a container's network namespace, so any port is free if none is
     // requested.
-    (ANY_PORT_BEGIN..).zip(app.port_mappings()).map(of).collect()
+    (ANY_PORT_BEGIN..).zip(app.port_mappings()).map(to_port).collect()
 }
 
 /// Resolves each readiness check's port name. A check with an unknown name (which validation

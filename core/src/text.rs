@@ -26,13 +26,13 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 
 fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let big: fn([u8; 2]) -> u16 = u16::from_be_bytes;
-    let little: fn([u8; 2]) -> u16 = u16::from_le_bytes;
+    let little_endian: fn([u8; 2]) -> u16 = u16::from_le_bytes;
     match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, little),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, little_endian),
         [0xfe, 0xff, rest @ ..] => utf16(rest, big),
         // UTF-16 without a byte-order mark is detected by its leading ASCII character.
         [0, second, ..] if *second != 0 => utf16(bytes, big),
-        [first, 0, ..] if *first != 0 => utf16(bytes, little),
+        [first, 0, ..] if *first != 0 => utf16(bytes, little_endian),
         _ => {
             let bytes = bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes);
             std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
@@ -87,9 +87,9 @@ fn normalize_spaces(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, mark: bool, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        let mark = mark.then_some('\u{feff}');
-        let text: String = mark.into_iter().chain(text.chars()).collect();
+    fn utf16(text: &str, bom: bool, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        let bom = bom.then_some('\u{feff}');
+        let text: String = bom.into_iter().chain(text.chars()).collect();
         text.encode_utf16().flat_map(bytes).collect()
     }
 
@@ -97,9 +97,9 @@ mod tests {
     fn every_way_to_save_a_text_gives_the_same() {
         let text = "{\"id\": \"grüße \u{1f353}\"}\r\n";
         let mut saved = vec![text.as_bytes().to_vec(), [UTF8_BOM, text.as_bytes()].concat()];
-        for mark in [false, true] {
-            saved.push(utf16(text, mark, u16::to_le_bytes));
-            saved.push(utf16(text, mark, u16::to_be_bytes));
+        for bom in [false, true] {
+            saved.push(utf16(text, bom, u16::to_le_bytes));
+            saved.push(utf16(text, bom, u16::to_be_bytes));
         }
         for bytes in saved {
             assert_eq!(read(&bytes).as_deref(), Ok(text), "{bytes:?}");

@@ -156,8 +156,8 @@ impl Gateway {
             ToGateway::Network(node) => self.services.sources.send_modify(|sources| {
                 // A newly started agent does not know the node's address yet, so retain the
                 // previous address.
-                let reach = node.reach.or(sources.node.reach);
-                sources.node = NodeNetwork { reach, ..node };
+                let address = node.reach.or(sources.node.reach);
+                sources.node = NodeNetwork { reach: address, ..node };
             }),
             _ => {}
         }

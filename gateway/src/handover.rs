@@ -75,8 +75,8 @@ fn read(stream: &mut UnixStream) -> Result<FromGateway, HandoverError> {
     Ok(codec::from_bytes(&body)?)
 }
 
-fn receive(stream: &UnixStream, want: usize) -> Result<Vec<OwnedFd>, HandoverError> {
-    if want == 0 {
+fn receive(stream: &UnixStream, count: usize) -> Result<Vec<OwnedFd>, HandoverError> {
+    if count == 0 {
         return Ok(Vec::new());
     }
     let mut byte = [0; 1];
@@ -94,9 +94,9 @@ fn receive(stream: &UnixStream, want: usize) -> Result<Vec<OwnedFd>, HandoverErr
             sockets.extend(received.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
     }
-    match sockets.len() == want {
+    match sockets.len() == count {
         true => Ok(sockets),
-        false => Err(HandoverError::Missing { got: sockets.len(), want }),
+        false => Err(HandoverError::Missing { got: sockets.len(), want: count }),
     }
 }
 

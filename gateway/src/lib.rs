@@ -11,5 +11,5 @@ mod services;
 
 pub use control::main;
 #[cfg(fuzzing)]
-pub use dns::answer_any;
+pub use dns::handle_fuzz_query;
 pub use services::self_test;

@@ -48,8 +48,8 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     fs::create_dir_all(parent)
         .map_err(|source| DurableError::CreateDirectory { path: parent.to_path_buf(), source })?;
     let aside = parent.join(format!(".{}.new", name.to_string_lossy()));
-    let written = write_temporary(&aside, bytes);
-    if let Err(source) = written {
+    let result = write_temporary(&aside, bytes);
+    if let Err(source) = result {
         // Report the write error, not a cleanup error. The next attempt overwrites any leftover
         // file.
         let _ = fs::remove_file(&aside);

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Suffix of a snapshot that sled 0.34 is writing and has not renamed yet.
-const HALF_WRITTEN: &str = ".generating";
+const PARTIAL_SNAPSHOT_SUFFIX: &str = ".generating";
 /// The file that sled locks while a store is open.
 const LOCK_FILE: &str = "db";
 /// How long to wait for the previous user of the store to close it.
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub fn prepare_store(store: &Path) -> io::Result<()> {
     wait_until_closed(&store.join(LOCK_FILE))?;
     crate::store_panic::check(store)?;
-    remove_half_written(store)
+    remove_partial_snapshots(store)
 }
 
 /// Returns whether a read error indicates corrupt data, rather than a full disk or a missing
@@ -96,14 +96,14 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
 /// Removes the incomplete snapshots that a killed process left behind. sled would treat the newest
 /// snapshot as complete and report the store as corrupt. No data is lost, because it is still in
 /// sled's log.
-fn remove_half_written(store: &Path) -> io::Result<()> {
+fn remove_partial_snapshots(store: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(store) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
         let path = entry?.path();
-        if path.to_string_lossy().ends_with(HALF_WRITTEN) {
+        if path.to_string_lossy().ends_with(PARTIAL_SNAPSHOT_SUFFIX) {
             fs::remove_file(path)?;
         }
     }

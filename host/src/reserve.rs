@@ -39,7 +39,7 @@ impl Reserve {
 
     /// Returns the number of bytes that the store can still write on a full disk.
     pub fn available(&self) -> u64 {
-        self.headroom() + self.ballast_left()
+        self.headroom() + self.remaining_ballast_bytes()
     }
 
     /// Returns the free space of the file system in bytes, or `None` if it cannot be queried.
@@ -57,7 +57,7 @@ impl Reserve {
         }
         let plenty =
             || self.free().is_some_and(|free| free / FREE_SPACE_FACTOR > self.ballast_bytes);
-        if self.ballast_left() < self.ballast_bytes && plenty() {
+        if self.remaining_ballast_bytes() < self.ballast_bytes && plenty() {
             // On a file system that cannot reserve space, the file stays empty.
             let created = File::create(&self.ballast);
             let _empty =
@@ -89,11 +89,13 @@ impl Reserve {
     }
 
     fn release_slice(&self) -> bool {
-        let (left, file) = (self.ballast_left(), File::options().write(true).open(&self.ballast));
-        left > 0 && file.and_then(|file| file.set_len(left.saturating_sub(SLICE_BYTES))).is_ok()
+        let (remaining, file) =
+            (self.remaining_ballast_bytes(), File::options().write(true).open(&self.ballast));
+        remaining > 0
+            && file.and_then(|file| file.set_len(remaining.saturating_sub(SLICE_BYTES))).is_ok()
     }
 
-    fn ballast_left(&self) -> u64 {
+    fn remaining_ballast_bytes(&self) -> u64 {
         fs::metadata(&self.ballast).map_or(0, |ballast| ballast.len())
     }
 
@@ -112,9 +114,9 @@ impl Reserve {
 
     /// Turns the space of a released ballast into headroom.
     fn take_free_space(&self) {
-        let mut more = self.ballast_bytes.min(self.free().unwrap_or(0));
-        while more >= ALLOCATION_BYTES_MIN && !self.allocate(self.headroom() + more) {
-            more /= 2;
+        let mut extra_bytes = self.ballast_bytes.min(self.free().unwrap_or(0));
+        while extra_bytes >= ALLOCATION_BYTES_MIN && !self.allocate(self.headroom() + extra_bytes) {
+            extra_bytes /= 2;
         }
     }
 

@@ -151,15 +151,15 @@ mod tests {
         for context in [&["secret", "bd"][..], &["secretdb"], &["secret", "d", "b"], &[]] {
             assert!(key.open(context, &sealed).is_err(), "{context:?}");
         }
-        let again = key.seal(&["secret", "db"], b"open sesame").expect("seals");
-        assert_ne!(again, sealed, "another nonce");
+        let resealed = key.seal(&["secret", "db"], b"open sesame").expect("seals");
+        assert_ne!(resealed, sealed, "another nonce");
         for at in [0, 5, sealed.0.len() - 1] {
             let mut bent = sealed.clone();
             bent.0[at] ^= 1;
             assert!(key.open(&["secret", "db"], &bent).is_err(), "byte {at}");
         }
-        for short in [0, 1, 12, 20] {
-            assert!(key.open(&["secret", "db"], &Sealed(sealed.0[..short].to_vec())).is_err());
+        for len in [0, 1, 12, 20] {
+            assert!(key.open(&["secret", "db"], &Sealed(sealed.0[..len].to_vec())).is_err());
         }
         assert!(SealingKey::new(&Secret::new(vec![1; 31])).is_err());
     }
@@ -171,12 +171,16 @@ mod tests {
         let sealed = SealingKey::from_passphrase(&passphrase("a"), b"salt", rounds(3))
             .seal(&[], b"x")
             .expect("seals");
-        let open = |text, salt: &[u8], n| {
+        let can_decrypt = |text, salt: &[u8], n| {
             SealingKey::from_passphrase(&passphrase(text), salt, rounds(n))
                 .open(&[], &sealed)
                 .is_ok()
         };
-        assert!(open("a", b"salt", 3));
-        assert!(!open("b", b"salt", 3) && !open("a", b"tlas", 3) && !open("a", b"salt", 4));
+        assert!(can_decrypt("a", b"salt", 3));
+        assert!(
+            !can_decrypt("b", b"salt", 3)
+                && !can_decrypt("a", b"tlas", 3)
+                && !can_decrypt("a", b"salt", 4)
+        );
     }
 }

@@ -80,8 +80,10 @@ mod tests {
         let spare = SpareCopy::of(path.clone());
         fs::write(&path, "[one]").unwrap();
         spare.save();
-        for (found, expected) in [("[onf]", "[one]"), ("[o", "[one]"), ("[one,two]", "[one,two]")] {
-            fs::write(&path, found).unwrap();
+        for (contents, expected) in
+            [("[onf]", "[one]"), ("[o", "[one]"), ("[one,two]", "[one,two]")]
+        {
+            fs::write(&path, contents).unwrap();
             spare.repair();
             assert_eq!(fs::read_to_string(&path).unwrap(), expected);
         }

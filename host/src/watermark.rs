@@ -50,7 +50,7 @@ impl WatermarkFile {
             match File::open(path).and_then(|file| file.read_exact_at(slot, offset)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => intact = false,
                 Err(error) if is_read_failure(&error) => intact = false,
-                read => read?,
+                result => result?,
             }
         }
         if !intact {

@@ -129,7 +129,9 @@ impl Acme {
                         if let Some(certificate) = self.try_order(server, &host).await {
                             // Wait until the certificate is in use, or it would be ordered again.
                             let published = present.wait_for(|present| {
-                                present.get(&host).is_some_and(|(_, served)| *served == certificate)
+                                present.get(&host).is_some_and(|(_, served_certificate)| {
+                                    *served_certificate == certificate
+                                })
                             });
                             let _ = timeout(BACKOFF_MIN, published).await;
                         }
@@ -177,8 +179,8 @@ impl Acme {
         let done = match ordered {
             Ok(Ok(certificate)) => {
                 let name = acme_certificate_secret(host);
-                let put = self.vault.put(&name, &certificate).await;
-                put.map(|()| certificate).map_err(OrderError::Vault)
+                let result = self.vault.put(&name, &certificate).await;
+                result.map(|()| certificate).map_err(OrderError::Vault)
             }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(OrderError::Timeout),
@@ -195,9 +197,8 @@ impl Acme {
         let failures = failures_by_host.get(host).map_or(0, |before| before.failures);
         let pause = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
         tracing::warn!(host, %error, seconds = pause.as_secs(), "failed to order ACME certificate, will retry");
-        let again = Instant::now() + pause;
-        let failure =
-            OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at: again };
+        let retry_at = Instant::now() + pause;
+        let failure = OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at };
         failures_by_host.insert(host.into(), failure);
         None
     }

@@ -63,14 +63,14 @@ impl ArtifactPath {
     /// # Errors
     /// [`ArtifactError::Path`] if a segment is `..`, hidden, empty or too long.
     pub fn parse(text: &str) -> Result<Self, ArtifactError> {
-        let good = |part: &str| {
+        let is_valid = |part: &str| {
             !part.is_empty()
                 && part.len() <= PART_BYTES_MAX
                 && !part.starts_with('.')
                 && !part.contains(['\\', '\0'])
                 && !part.chars().any(char::is_control)
         };
-        if text.len() > PATH_BYTES_MAX || !text.split('/').all(good) {
+        if text.len() > PATH_BYTES_MAX || !text.split('/').all(is_valid) {
             return Err(ArtifactError::Path(text.chars().take(PART_BYTES_MAX).collect()));
         }
         Ok(Self(text.to_string()))
@@ -142,9 +142,9 @@ impl Artifacts {
             _ => ArtifactError::Io { doing: "open", source: error },
         };
         let file = tokio::fs::File::open(self.file_path(path)).await.map_err(unknown)?;
-        let about = file.metadata().await.map_err(io_error("read"))?;
-        match about.is_file() {
-            true => Ok((file, about.len())),
+        let metadata = file.metadata().await.map_err(io_error("read"))?;
+        match metadata.is_file() {
+            true => Ok((file, metadata.len())),
             false => Err(ArtifactError::Unknown(path.clone())),
         }
     }
@@ -268,22 +268,22 @@ fn counted(length: u64) -> u64 {
 
 /// Returns the length of the file at `path`, if it exists.
 fn existing(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|about| about.len())
+    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
 fn counted_below(dir: &Path) -> io::Result<u64> {
-    let mut sum = 0;
-    let mut left = vec![dir.to_path_buf()];
-    while let Some(dir) = left.pop() {
+    let mut total = 0;
+    let mut pending = vec![dir.to_path_buf()];
+    while let Some(dir) = pending.pop() {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             match entry.metadata()? {
-                about if about.is_dir() => left.push(entry.path()),
-                about => sum += counted(about.len()),
+                metadata if metadata.is_dir() => pending.push(entry.path()),
+                metadata => total += counted(metadata.len()),
             }
         }
     }
-    Ok(sum)
+    Ok(total)
 }
 
 #[cfg(test)]
@@ -302,15 +302,19 @@ mod tests {
 
     #[test]
     fn paths_stay_inside() {
-        for good in ["a", "a/b.tgz", "a b/ü", "x..y"] {
-            assert!(ArtifactPath::parse(good).is_ok(), "{good}");
+        for valid in ["a", "a/b.tgz", "a b/ü", "x..y"] {
+            assert!(ArtifactPath::parse(valid).is_ok(), "{valid}");
         }
-        let long = "x".repeat(PART_BYTES_MAX + 1);
+        let too_long = "x".repeat(PART_BYTES_MAX + 1);
         let deep = "x/".repeat(PATH_BYTES_MAX) + "x";
-        for bad in
-            ["", "/a", "a/", "a//b", "..", "a/../b", ".hidden", "a\\b", "a\nb", "a\0", &long, &deep]
-        {
-            assert!(matches!(ArtifactPath::parse(bad), Err(ArtifactError::Path(_))), "{bad:?}");
+        for invalid in [
+            "", "/a", "a/", "a//b", "..", "a/../b", ".hidden", "a\\b", "a\nb", "a\0", &too_long,
+            &deep,
+        ] {
+            assert!(
+                matches!(ArtifactPath::parse(invalid), Err(ArtifactError::Path(_))),
+                "{invalid:?}"
+            );
         }
     }
 
@@ -328,17 +332,17 @@ mod tests {
             let unknown = store.read(&path(conflicting)).await.unwrap_err();
             assert!(matches!(unknown, ArtifactError::Unknown(_)), "{conflicting}: {unknown}");
         }
-        let mut cut = store.begin().await.unwrap();
-        cut.write(b"half").await.unwrap();
-        drop(cut);
+        let mut aborted = store.begin().await.unwrap();
+        aborted.write(b"half").await.unwrap();
+        drop(aborted);
         assert_eq!(store.used.load(Ordering::Relaxed), 10_000);
-        let again = Arc::new(Artifacts::open(dir.path()).unwrap());
-        assert_eq!(again.used.load(Ordering::Relaxed), 10_000);
-        again.remove(&path("a/b/c.txt")).unwrap();
-        assert!(matches!(again.remove(&path("a/b/c.txt")), Err(ArtifactError::Unknown(_))));
-        assert_eq!(again.used.load(Ordering::Relaxed), 0);
-        for left in [&again.files, &again.incoming] {
-            assert_eq!(fs::read_dir(left).unwrap().count(), 0, "{}", left.display());
+        let reopened = Arc::new(Artifacts::open(dir.path()).unwrap());
+        assert_eq!(reopened.used.load(Ordering::Relaxed), 10_000);
+        reopened.remove(&path("a/b/c.txt")).unwrap();
+        assert!(matches!(reopened.remove(&path("a/b/c.txt")), Err(ArtifactError::Unknown(_))));
+        assert_eq!(reopened.used.load(Ordering::Relaxed), 0);
+        for subdir in [&reopened.files, &reopened.incoming] {
+            assert_eq!(fs::read_dir(subdir).unwrap().count(), 0, "{}", subdir.display());
         }
     }
 

@@ -19,7 +19,7 @@ use crate::membership::bootstrap::BootstrapError;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::Time;
 use bramble_host::SealError;
-use bramble_net::{AuthorityError, IdentityError, TokenError};
+use bramble_net::{CaError, IdentityError, TokenError};
 use bramble_protocol::codec::CodecError;
 use bramble_protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ pub enum BackupError {
     #[error("failed to encrypt the data key for the new node")]
     Copy(#[source] SealError),
     #[error("invalid cluster CA in the backup")]
-    Authority(#[from] AuthorityError),
+    Authority(#[from] CaError),
     #[error("invalid join token in the backup")]
     Token(#[from] TokenError),
     #[error("failed to create a key for this node")]

@@ -131,13 +131,13 @@ impl Callers {
         // A node uses a single port, so a process at the same address has replaced the previous
         // process.
         let address = link.remote_address();
-        let other = |caller: &&Caller| {
+        let is_other = |caller: &&Caller| {
             caller.incarnation != 0
                 && caller.incarnation != incarnation
                 && caller.connection.remote_address() != address
         };
         let others: Vec<Connection> =
-            callers.iter().filter(other).map(|caller| caller.connection.clone()).collect();
+            callers.iter().filter(is_other).map(|caller| caller.connection.clone()).collect();
         if !others.is_empty() {
             return others;
         }

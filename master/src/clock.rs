@@ -105,13 +105,13 @@ impl ClusterClock {
     /// Creates a clock that starts at `recovered` (the latest time in the log) or at the wall
     /// clock, whichever is later.
     pub fn new(wall: WallClock, recovered: Time) -> Self {
-        let read = wall.now();
+        let wall_time = wall.now();
         let inner = Inner {
-            base: read.max(recovered),
+            base: wall_time.max(recovered),
             since: Instant::now(),
             synced: false,
-            awaits_wall: read < EARLIEST_VALID_TIME,
-            wall_is_trusted: read >= EARLIEST_VALID_TIME,
+            awaits_wall: wall_time < EARLIEST_VALID_TIME,
+            wall_is_trusted: wall_time >= EARLIEST_VALID_TIME,
         };
         Self { wall, inner: Mutex::new(inner) }
     }
@@ -120,13 +120,13 @@ impl ClusterClock {
     pub fn now(&self) -> Time {
         let mut inner = self.lock();
         if inner.awaits_wall {
-            let read = self.wall.now();
-            if read >= EARLIEST_VALID_TIME {
+            let wall_time = self.wall.now();
+            if wall_time >= EARLIEST_VALID_TIME {
                 inner.awaits_wall = false;
                 inner.wall_is_trusted = true;
-                if read > inner.now() {
-                    tracing::info!(?read, "wall clock was set, advancing cluster time");
-                    inner.rebase(read);
+                if wall_time > inner.now() {
+                    tracing::info!(?wall_time, "wall clock was set, advancing cluster time");
+                    inner.rebase(wall_time);
                 }
             }
         }
@@ -162,31 +162,31 @@ impl ClusterClock {
     /// Records that this master became the leader.
     pub(crate) fn become_leader(&self) {
         let mut inner = self.lock();
-        let (cluster_time, read) = (inner.now(), self.wall.now());
-        inner.awaits_wall &= read < EARLIEST_VALID_TIME;
-        let off = read.since_ms(cluster_time).max(cluster_time.since_ms(read));
+        let (cluster_time, wall_time) = (inner.now(), self.wall.now());
+        inner.awaits_wall &= wall_time < EARLIEST_VALID_TIME;
+        let skew_ms = wall_time.since_ms(cluster_time).max(cluster_time.since_ms(wall_time));
         inner.wall_is_trusted =
-            read >= EARLIEST_VALID_TIME && !(inner.synced && off > clock_skew_max_ms());
-        if read <= cluster_time {
+            wall_time >= EARLIEST_VALID_TIME && !(inner.synced && skew_ms > clock_skew_max_ms());
+        if wall_time <= cluster_time {
             if !inner.synced
-                && read >= EARLIEST_VALID_TIME
-                && cluster_time.since_ms(read) > clock_skew_max_ms()
+                && wall_time >= EARLIEST_VALID_TIME
+                && cluster_time.since_ms(wall_time) > clock_skew_max_ms()
             {
                 tracing::warn!(
                     ?cluster_time,
-                    ?read,
+                    ?wall_time,
                     "cluster time is more than a day ahead of the wall clock, keeping \
                      cluster time"
                 );
             }
-        } else if inner.synced && read.since_ms(cluster_time) > clock_skew_max_ms() {
+        } else if inner.synced && wall_time.since_ms(cluster_time) > clock_skew_max_ms() {
             tracing::warn!(
                 ?cluster_time,
-                ?read,
+                ?wall_time,
                 "wall clock is more than a day ahead of cluster time, ignoring the wall clock"
             );
         } else {
-            inner.rebase(read);
+            inner.rebase(wall_time);
         }
         inner.synced = true;
     }
@@ -211,8 +211,8 @@ mod tests {
     /// Returns a wall clock that the test can set.
     fn settable(at: Time) -> (Arc<AtomicU64>, WallClock) {
         let hand = Arc::new(AtomicU64::new(at.0));
-        let read = hand.clone();
-        (hand, WallClock::new(move || Time(read.load(Ordering::SeqCst))))
+        let millis = hand.clone();
+        (hand, WallClock::new(move || Time(millis.load(Ordering::SeqCst))))
     }
 
     async fn pass(seconds: u64) {

@@ -57,7 +57,7 @@ impl ImageLocations {
                     .is_some_and(|digest| image.digests.iter().any(|candidate| candidate == digest))
         };
         let locations = self.held();
-        let mut found: Vec<(u64, &AgentId)> = locations
+        let mut holders: Vec<(u64, &AgentId)> = locations
             .iter()
             .filter(|(agent_id, _)| *agent_id != requester)
             .filter_map(|(agent_id, images)| {
@@ -66,10 +66,10 @@ impl ImageLocations {
             })
             .collect();
         // Start after the requesting agent to spread the load across the holders.
-        let pivot = found.partition_point(|(_, agent_id)| *agent_id < requester);
-        found.rotate_left(pivot);
-        found.sort_by_key(|(at, _)| Reverse(*at));
-        found
+        let pivot = holders.partition_point(|(_, agent_id)| *agent_id < requester);
+        holders.rotate_left(pivot);
+        holders.sort_by_key(|(at, _)| Reverse(*at));
+        holders
             .into_iter()
             .take(HOLDERS_PER_RESPONSE_MAX)
             .map(|(_, agent_id)| agent_id.clone())
@@ -91,8 +91,8 @@ mod tests {
         digest: Option<&str>,
         requester: &str,
     ) -> Vec<String> {
-        let found = locations.of(reference, digest, &AgentId::new(requester));
-        found.iter().map(ToString::to_string).collect()
+        let holders = locations.of(reference, digest, &AgentId::new(requester));
+        holders.iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -113,11 +113,11 @@ mod tests {
     #[test]
     fn stored_images_and_responses_are_bounded() {
         let locations = ImageLocations::default();
-        let many = |n: usize| image(&format!("x:{n}"), "sha256:1", 1);
-        locations.put(&AgentId::new("a"), (0..HELD_IMAGES_MAX + 5).map(many).collect());
+        let nth_image = |n: usize| image(&format!("x:{n}"), "sha256:1", 1);
+        locations.put(&AgentId::new("a"), (0..HELD_IMAGES_MAX + 5).map(nth_image).collect());
         assert_eq!(locations.held()[&AgentId::new("a")].len(), HELD_IMAGES_MAX);
         for n in 0..HOLDERS_PER_RESPONSE_MAX + 5 {
-            locations.put(&AgentId::new(format!("n{n}")), vec![many(0)]);
+            locations.put(&AgentId::new(format!("n{n}")), vec![nth_image(0)]);
         }
         assert_eq!(of(&locations, "x:0", None, "z").len(), HOLDERS_PER_RESPONSE_MAX);
     }

@@ -59,7 +59,7 @@ impl Relay {
             node_id: config.key.node_id(),
             store: store.clone(),
             propose: no_master.clone(),
-            streams: Arc::new(OwnAgent { node: config.key.node_id(), links: config.links }),
+            streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),
             queue: no_master.clone(),
             offers: Arc::new(OfferBook::default()),
             events: Arc::new(Hub::new(store.clock().clone())),
@@ -113,12 +113,12 @@ impl ReadGate for NoMaster {
 }
 
 /// The local agent, which is the only agent reachable without a master.
-struct OwnAgent {
+struct LocalAgent {
     node: NodeId,
     links: Arc<Links>,
 }
 
-impl OpenStream for OwnAgent {
+impl OpenStream for LocalAgent {
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
         if *agent != self.node.agent() {
             return Box::pin(std::future::ready(Err(StreamError::AgentNotConnected(

@@ -227,7 +227,7 @@ impl Master {
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let webhook = Webhook { url: config.webhook, store: store.clone(), offers: offers.clone() };
-        let leading = LeaderLoops {
+        let leader_loops = LeaderLoops {
             consensus: consensus.clone(),
             control,
             dispatcher: dispatcher.clone(),
@@ -238,7 +238,7 @@ impl Master {
             hub: hub.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
         };
-        let verdict = config.endpoint.dismissal();
+        let dismissal = config.endpoint.dismissal();
         let certification = Certification {
             store: store.clone(),
             ca: authority.clone(),
@@ -255,7 +255,7 @@ impl Master {
         let tasks = vec![
             tokio::spawn(automatic.run(backups.clone(), store.clone(), stop.clone())),
             tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone())),
-            tokio::spawn(leading.run(stop.clone())),
+            tokio::spawn(leader_loops.run(stop.clone())),
             tokio::spawn(revocation.run(stop.clone())),
             tokio::spawn(certification.run(stop.clone())),
             tokio::spawn(consensus.clone().watch_election_timing(stop.clone())),
@@ -263,7 +263,7 @@ impl Master {
             tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];
         let step_down_consensus = consensus.clone();
-        let others =
+        let peer_masters =
             PeerMasters::new(local_id.clone(), config.links, store.clone(), leadership, |pipe| {
                 Box::pin(api::is_responsive(pipe))
             });
@@ -287,7 +287,7 @@ impl Master {
             certificates: Some(Arc::new(move || acme.certificates())),
             tls: Arc::new(move || https.config()),
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
-            masters: Arc::new(others),
+            masters: Arc::new(peer_masters),
             gate: consensus.clone(),
             local_state: config.local_state,
             has_state: true,
@@ -297,7 +297,7 @@ impl Master {
             administration: Some(administration),
             roster: Some(roster),
             callers: callers.clone(),
-            dismissal: verdict,
+            dismissal,
         };
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);
@@ -521,10 +521,10 @@ impl LeaderLoops {
                 _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
             }
             term.cancel();
-            self.dispatcher.end_all_sessions();
-            for (what, running) in loops {
+            self.dispatcher.close_all_sessions();
+            for (task, running) in loops {
                 if let Err(error) = running.await {
-                    tracing::error!(%error, what, "leader task panicked");
+                    tracing::error!(%error, task, "leader task panicked");
                 }
             }
             self.hub.publish(EventBody::SchedulerDisconnected {});

@@ -33,12 +33,12 @@ impl AgentStream {
         framed: &impl serde::Serialize,
         agent: &AgentId,
     ) -> Result<AgentStream, StreamError> {
-        let failed = |what: &dyn std::fmt::Display| StreamError::no_response(agent, what);
+        let failed = |reason: &dyn std::fmt::Display| StreamError::no_response(agent, reason);
         write_frame(&mut send, framed).await.map_err(|error| failed(&error))?;
         match read_frame(&mut receive).await.map_err(|error| failed(&error))? {
             Some(StreamReply::Ready) => Ok(AgentStream { send, receive }),
-            Some(StreamReply::NotFound(what)) => Err(StreamError::NotFound(what)),
-            Some(StreamReply::Failed(what)) => Err(StreamError::Failed(what)),
+            Some(StreamReply::NotFound(reason)) => Err(StreamError::NotFound(reason)),
+            Some(StreamReply::Failed(reason)) => Err(StreamError::Failed(reason)),
             None => Err(failed(&"it closed the stream")),
         }
     }
@@ -66,8 +66,8 @@ impl AgentStream {
 }
 
 impl StreamError {
-    pub(crate) fn no_response(agent: &AgentId, what: &dyn std::fmt::Display) -> StreamError {
-        StreamError::Failed(format!("agent {agent} did not respond: {what}"))
+    pub(crate) fn no_response(agent: &AgentId, reason: &dyn std::fmt::Display) -> StreamError {
+        StreamError::Failed(format!("agent {agent} did not respond: {reason}"))
     }
 }
 

@@ -74,8 +74,8 @@ impl NewDataKey {
     ///
     /// # Errors
     /// The system's random number generator failed.
-    pub fn seal(&self, what: &str, value: &Secret) -> Result<Sealed, VaultError> {
-        let context = own_context(&self.id, what);
+    pub fn seal(&self, purpose: &str, value: &Secret) -> Result<Sealed, VaultError> {
+        let context = own_context(&self.id, purpose);
         self.key.seal(&context, value.expose()).map_err(VaultError::Seal)
     }
 }
@@ -102,7 +102,7 @@ impl Vault {
             Err(VaultError::Propose(ProposeError::Rejected(Rejection::OtherDataKey))) => {
                 self.put_once(name, value).await
             }
-            put => put,
+            result => result,
         }
     }
 
@@ -122,20 +122,24 @@ impl Vault {
     ///
     /// # Errors
     /// Same as [`Vault::put`].
-    pub async fn seal(&self, what: &str, value: &Secret) -> Result<(String, Sealed), VaultError> {
+    pub async fn seal(
+        &self,
+        purpose: &str,
+        value: &Secret,
+    ) -> Result<(String, Sealed), VaultError> {
         let data_key = self.data_key().await?;
-        let context = own_context(&data_key.id, what);
+        let context = own_context(&data_key.id, purpose);
         let sealed = data_key.key.seal(&context, value.expose()).map_err(VaultError::Seal)?;
         Ok((data_key.id, sealed))
     }
 
-    /// Decrypts the output of [`Vault::seal`] for the same `what`.
+    /// Decrypts the output of [`Vault::seal`] for the same `purpose`.
     ///
     /// # Errors
     /// Same as [`Vault::open`].
-    pub fn unseal(&self, what: &str, sealed: &Sealed) -> Result<Secret, VaultError> {
+    pub fn unseal(&self, purpose: &str, sealed: &Sealed) -> Result<Secret, VaultError> {
         let data_key = self.current()?.ok_or(VaultError::NoCopy)?;
-        let context = own_context(&data_key.id, what);
+        let context = own_context(&data_key.id, purpose);
         data_key.key.open(&context, sealed).map_err(VaultError::Secret)
     }
 
@@ -257,8 +261,8 @@ fn copy_context<'a>(id: &'a str, node_id: &'a NodeId) -> [&'a str; 3] {
     ["data key", id, node_id.as_str()]
 }
 
-fn own_context<'a>(key_id: &'a str, what: &'a str) -> [&'a str; 3] {
-    ["of the cluster", key_id, what]
+fn own_context<'a>(key_id: &'a str, purpose: &'a str) -> [&'a str; 3] {
+    ["of the cluster", key_id, purpose]
 }
 
 fn secret_context<'a>(key_id: &'a str, name: &'a str) -> [&'a str; 3] {
@@ -283,8 +287,8 @@ mod tests {
         let stranger = NodeKey::generate().expect("a key");
         let stranger = Vault::new(&stranger, node.store.clone(), node.memory.clone());
         assert!(matches!(open(&stranger, "a"), Err(VaultError::NoCopy)));
-        let put = stranger.put("b", &Secret::new(b"y".to_vec())).await;
-        assert!(matches!(put, Err(VaultError::NoCopy)));
+        let result = stranger.put("b", &Secret::new(b"y".to_vec())).await;
+        assert!(matches!(result, Err(VaultError::NoCopy)));
     }
 
     #[tokio::test]

@@ -90,11 +90,11 @@ impl Webhook {
             tracked.entry(alert).or_insert((Instant::now(), false));
         }
         // A failed job does not resolve itself, so it is reported immediately.
-        let lasts = |alert: &Alert, since: &Instant| {
+        let is_due = |alert: &Alert, since: &Instant| {
             alert.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
         };
         let due =
-            tracked.iter().filter(|(alert, (since, delivered))| !delivered && lasts(alert, since));
+            tracked.iter().filter(|(alert, (since, delivered))| !delivered && is_due(alert, since));
         due.map(|(alert, _)| alert.clone()).collect()
     }
 

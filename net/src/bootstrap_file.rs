@@ -5,7 +5,7 @@
 //! node may have the file, because two nodes would each bootstrap the cluster. A corrupt file is
 //! rejected entirely.
 
-use super::pki::authority::{AuthorityError, ClusterCa};
+use super::pki::authority::{CaError, ClusterCa};
 use super::pki::identity::IdentityError;
 use super::pki::token::{JoinToken, TokenError};
 use bramble_protocol::secret::Secret;
@@ -52,7 +52,7 @@ pub enum BootstrapFileError {
     )]
     Name(String),
     #[error("failed to create the cluster CA")]
-    Authority(#[source] AuthorityError),
+    Authority(#[source] CaError),
     #[error("failed to generate the cluster ID")]
     Id(#[source] IdentityError),
     #[error("failed to generate the join token")]
@@ -127,11 +127,11 @@ impl BootstrapFile {
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<BootstrapFile, BootstrapFileError> {
         let damaged =
-            |what: &str| BootstrapFileError::Corrupt { path: path.into(), what: what.into() };
-        let foreign = || BootstrapFileError::NotABootstrapFile { path: path.into() };
-        let head = bytes.get(..HEAD.len()).ok_or_else(foreign)?;
+            |detail: &str| BootstrapFileError::Corrupt { path: path.into(), what: detail.into() };
+        let wrong_format = || BootstrapFileError::NotABootstrapFile { path: path.into() };
+        let head = bytes.get(..HEAD.len()).ok_or_else(wrong_format)?;
         if head != HEAD.as_bytes() {
-            return Err(foreign());
+            return Err(wrong_format());
         }
         let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not valid UTF-8"))?;
         let mut lines = text.lines();
@@ -157,7 +157,7 @@ impl BootstrapFile {
         }
         // The checksum matches, so any later error means that the file was generated incorrectly.
         let [name, cluster_id, token, certificate, key] = values;
-        let unhexed = |text: &str, what: &str| hex::decode(text).map_err(|_| damaged(what));
+        let unhexed = |text: &str, detail: &str| hex::decode(text).map_err(|_| damaged(detail));
         let certificate = unhexed(&certificate, "its certificate is not valid hex")?;
         let key = Secret::new(unhexed(&key, "its key is not valid hex")?);
         let ca = ClusterCa::from_parts(&key, certificate)
@@ -174,9 +174,9 @@ impl BootstrapFile {
 }
 
 fn is_valid_name(name: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let first = name.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
-    first && name.len() <= NAME_BYTES_MAX && name.chars().all(good)
+    first && name.len() <= NAME_BYTES_MAX && name.chars().all(is_allowed)
 }
 
 /// Hashes the values rather than the text, so that a file stays valid if an editor changes its line

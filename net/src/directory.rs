@@ -170,7 +170,7 @@ impl Directory {
     }
 
     /// Returns the addresses at which a node was seen or reported, without the seeds.
-    pub fn addresses_seen(&self, node_id: &NodeId) -> Vec<SocketAddr> {
+    pub fn observed_addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
         let inner = self.book();
         inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
     }
@@ -206,7 +206,7 @@ impl Directory {
     /// unless `to` is on the same host, where no other address may exist.
     pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
         let same_host =
-            self.addresses_seen(to).first().is_some_and(|address| address.ip().is_loopback());
+            self.observed_addresses(to).first().is_some_and(|address| address.ip().is_loopback());
         let mut all = self.observations();
         for observation in &mut all {
             observation.addresses.retain(|address| same_host || !is_host_local(address));
@@ -216,7 +216,7 @@ impl Directory {
     }
 
     /// Returns the masters from [`Directory::gossip`].
-    pub fn gossip_of_masters(&self, to: &NodeId) -> Vec<NodeObservation> {
+    pub fn master_gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
         let mut all = self.gossip(to);
         all.retain(|observation| observation.role != NodeRole::Agent);
         all

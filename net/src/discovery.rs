@@ -120,8 +120,8 @@ impl Discovery {
     ) -> Result<Discovery, DiscoveryError> {
         let daemon = ServiceDaemon::new().map_err(DiscoveryError::Start)?;
         let skip = Arc::new(skip);
-        let watched = skip.clone();
-        match AddressWatcher::watch(move |name: &str| watched(name)) {
+        let skip_interface = skip.clone();
+        match AddressWatcher::watch(move |name: &str| skip_interface(name)) {
             Ok(local_addr) => drop(tokio::spawn(watch_address_changes(local_addr, daemon.clone()))),
             Err(error) => tracing::debug!(%error, "failed to watch for address changes"),
         }
@@ -241,8 +241,8 @@ impl Browse {
         loop {
             match self.events.recv_async().await {
                 Ok(ServiceEvent::ServiceResolved(service)) => {
-                    if let Some(found) = read_service(&service, self.ipv4_only) {
-                        return Some(found);
+                    if let Some(node) = read_service(&service, self.ipv4_only) {
+                        return Some(node);
                     }
                 }
                 Ok(_) => {}

@@ -262,11 +262,11 @@ impl Endpoint {
 
     /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
     /// dismissal is logged once, regardless of which component learns of it first.
-    pub fn set_dismissal(&self, verdict: Option<Dismissal>) {
+    pub fn set_dismissal(&self, new_dismissal: Option<Dismissal>) {
         let changed = self
             .dismissal
-            .send_if_modified(|current| std::mem::replace(current, verdict) != verdict);
-        if changed && let Some(dismissal) = verdict {
+            .send_if_modified(|current| std::mem::replace(current, new_dismissal) != new_dismissal);
+        if changed && let Some(dismissal) = new_dismissal {
             tracing::error!(
                 "the cluster rejected this node, stopping its tasks: {}",
                 dismissal.message()
@@ -468,7 +468,7 @@ fn negotiated_protocol(connection: &quinn::Connection) -> Option<Alpn> {
 pub(super) fn peer_certificates(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
     connection
         .peer_identity()
-        .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok())
+        .and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok())
         .map(|certificates| *certificates)
         .unwrap_or_default()
 }

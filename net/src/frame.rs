@@ -88,7 +88,7 @@ async fn read_head(
         match reader.read(&mut head[got..]).await.map_err(FrameError::Read)? {
             0 if got == 0 => return Ok(None),
             0 => return Err(FrameError::Truncated { got, want: head.len() }),
-            more => got += more,
+            count => got += count,
         }
     }
     Ok(Some(head))
@@ -161,8 +161,8 @@ mod tests {
         let mut reader = wire.as_slice();
         // Older nodes read a small message as an ordinary frame.
         assert_eq!(read_frame(&mut reader).await.expect("read"), Some("small".to_string()));
-        let mut cut = &reader[..FRAME_HEAD_BYTES + CHUNK_BYTES];
-        let partial = read_chunked::<String>(&mut cut).await;
+        let mut truncated = &reader[..FRAME_HEAD_BYTES + CHUNK_BYTES];
+        let partial = read_chunked::<String>(&mut truncated).await;
         assert!(matches!(partial, Err(FrameError::Truncated { .. })), "{partial:?}");
         assert!(read_chunked(&mut reader).await.expect("read") == Some(large));
         assert_eq!(read_chunked::<String>(&mut reader).await.expect("ended"), None);
@@ -175,11 +175,11 @@ mod tests {
             write_frame(&mut wire, &text.to_string()).await.expect("writes");
         }
         let mut reader = wire.as_slice();
-        let mut read = Vec::new();
+        let mut frames = Vec::new();
         while let Some(text) = read_frame::<String>(&mut reader).await.expect("reads") {
-            read.push(text);
+            frames.push(text);
         }
-        assert_eq!(read, ["one", "", "three"]);
+        assert_eq!(frames, ["one", "", "three"]);
     }
 
     #[tokio::test]
@@ -187,21 +187,27 @@ mod tests {
         let mut wire = Vec::new();
         write_frame(&mut wire, &"text".to_string()).await.expect("writes");
         for cut in 1..wire.len() {
-            let read = read_frame::<String>(&mut &wire[..cut]).await;
-            assert!(matches!(read, Err(FrameError::Truncated { .. })), "{cut}: {read:?}");
+            let result = read_frame::<String>(&mut &wire[..cut]).await;
+            assert!(matches!(result, Err(FrameError::Truncated { .. })), "{cut}: {result:?}");
         }
     }
 
     #[tokio::test]
     async fn invalid_headers_and_bodies_are_rejected() {
         let huge = [0xff, 0xff, 0xff, 0xff, FRAME_VERSION];
-        let read = read_frame::<String>(&mut &huge[..]).await;
-        assert!(matches!(read, Err(FrameError::Codec(CodecError::TooLarge { .. }))), "{read:?}");
-        let read = read_frame::<String>(&mut &[0, 0, 0, 1, 77, 0][..]).await;
-        assert!(matches!(read, Err(FrameError::Codec(CodecError::Version(77)))), "{read:?}");
-        let read = read_frame::<String>(&mut &[0, 0, 0, 1, FRAME_VERSION, 0xff][..]).await;
-        assert!(matches!(read, Err(FrameError::Codec(CodecError::Decode { .. }))), "{read:?}");
-        let read = read_frame_within::<String>(&mut &[0, 0, 1, 0, FRAME_VERSION][..], 255).await;
-        assert!(matches!(read, Err(FrameError::OverLimit { bytes: 256, limit: 255 })), "{read:?}");
+        let result = read_frame::<String>(&mut &huge[..]).await;
+        assert!(
+            matches!(result, Err(FrameError::Codec(CodecError::TooLarge { .. }))),
+            "{result:?}"
+        );
+        let result = read_frame::<String>(&mut &[0, 0, 0, 1, 77, 0][..]).await;
+        assert!(matches!(result, Err(FrameError::Codec(CodecError::Version(77)))), "{result:?}");
+        let result = read_frame::<String>(&mut &[0, 0, 0, 1, FRAME_VERSION, 0xff][..]).await;
+        assert!(matches!(result, Err(FrameError::Codec(CodecError::Decode { .. }))), "{result:?}");
+        let result = read_frame_within::<String>(&mut &[0, 0, 1, 0, FRAME_VERSION][..], 255).await;
+        assert!(
+            matches!(result, Err(FrameError::OverLimit { bytes: 256, limit: 255 })),
+            "{result:?}"
+        );
     }
 }

@@ -47,7 +47,7 @@ pub use kernel::forwarding::{enable_forwarding, restore_forwarding};
 pub use kernel::nft::{NftError, has_table, nft, remove_table};
 pub use kernel::ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
 pub use links::{LinkError, Links, consume_end};
-pub use pki::authority::{AuthorityError, ClusterCa};
+pub use pki::authority::{CaError, ClusterCa};
 pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
 pub use pki::identity::{Identity, IdentityError, NodeKey, node_id_of};

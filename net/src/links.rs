@@ -165,8 +165,8 @@ impl Links {
         if let Ok(streams) = self.get_or_connect(node, alpn).await?.open_bi().await {
             return Ok(streams);
         }
-        let fresh = self.get_or_connect(node, alpn).await?;
-        fresh.open_bi().await.map_err(|source| LinkError::Stream { node: node.clone(), source })
+        let link = self.get_or_connect(node, alpn).await?;
+        link.open_bi().await.map_err(|source| LinkError::Stream { node: node.clone(), source })
     }
 
     /// Sends one request to `node` on a new stream and reads one response.
@@ -208,21 +208,21 @@ impl Links {
     pub async fn close_stale_links(&self) {
         let mut changes = self.directory.changes();
         // Keyed by link ID and the address at which its node was last seen.
-        let mut watched: BTreeMap<(usize, SocketAddr), SuspectLink> = BTreeMap::new();
+        let mut suspects: BTreeMap<(usize, SocketAddr), SuspectLink> = BTreeMap::new();
         loop {
-            let (left, open_ids) = self.suspect_links();
-            watched.retain(|(id, _), _| open_ids.contains(id));
+            let (moved_links, open_ids) = self.suspect_links();
+            suspects.retain(|(id, _), _| open_ids.contains(id));
             let mut doubted = false;
-            for (link, new_address) in &left {
+            for (link, new_address) in &moved_links {
                 let received = link.stats().udp_rx.datagrams;
                 let now = Instant::now();
-                let fresh = SuspectLink {
+                let initial = SuspectLink {
                     packets: received,
                     since: now,
                     suspected_at: now,
                     is_alive: false,
                 };
-                let suspect = watched.entry((link.stable_id(), *new_address)).or_insert(fresh);
+                let suspect = suspects.entry((link.stable_id(), *new_address)).or_insert(initial);
                 if suspect.is_alive {
                     continue;
                 }
@@ -267,11 +267,11 @@ impl Links {
         // Canonicalize, because IPv6 sockets report IPv4 addresses in mapped form.
         let canonical =
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let moved = |(node, link): (NodeId, Connection)| {
-            let latest = canonical(self.directory.addresses_seen(&node).first().copied()?);
+        let with_new_address = |(node, link): (NodeId, Connection)| {
+            let latest = canonical(self.directory.observed_addresses(&node).first().copied()?);
             (latest != canonical(link.remote_address())).then_some((link, latest))
         };
-        (all.into_iter().filter_map(moved).collect(), ids)
+        (all.into_iter().filter_map(with_new_address).collect(), ids)
     }
 
     /// Returns the number of packets received on the open link to `node`.

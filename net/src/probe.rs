@@ -74,14 +74,14 @@ pub async fn probe(
 /// Returns whether the host responds at all. Always takes [`PROBE_TIMEOUT`].
 async fn host_responds(address: SocketAddr) -> bool {
     let started = tokio::time::Instant::now();
-    let any = async {
+    let any_response = async {
         tokio::select! {
             port_closed = reports_port_closed(address) => port_closed,
             () = echo::tcp(address) => true,
             () = echo::ping(address.ip()) => true,
         }
     };
-    let responded = tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false);
+    let responded = tokio::time::timeout(PROBE_TIMEOUT, any_response).await.unwrap_or(false);
     tokio::time::sleep_until(started + PROBE_TIMEOUT).await;
     responded
 }
@@ -129,8 +129,8 @@ mod tests {
         let node = key.node_id();
         let certificate = ca.issue(key.public_key(), &node, NodeRole::Agent).expect("issues");
         let identity = Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits");
-        let any = (Ipv4Addr::LOCALHOST, 0).into();
-        (Endpoint::bind(any, Some(identity)).expect("binds"), node)
+        let bind_address = (Ipv4Addr::LOCALHOST, 0).into();
+        (Endpoint::bind(bind_address, Some(identity)).expect("binds"), node)
     }
 
     #[tokio::test]

@@ -120,11 +120,11 @@ fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
         let ip: IpAddr = fields.next()?.parse().ok()?;
         fields.any(|alias| normalized(alias) == name).then_some(ip)
     };
-    let listed: Vec<IpAddr> = hosts_file.lines().filter_map(entry).collect();
-    if listed.is_empty() && (name == "localhost" || name.ends_with(".localhost")) {
+    let addresses: Vec<IpAddr> = hosts_file.lines().filter_map(entry).collect();
+    if addresses.is_empty() && (name == "localhost" || name.ends_with(".localhost")) {
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
-    listed
+    addresses
 }
 
 async fn query_dns(
@@ -190,22 +190,22 @@ mod tests {
     #[test]
     fn the_hosts_file_is_matched_by_any_alias_in_any_case() {
         let hosts = "# 10.0.0.9 nas\n10.0.0.1\tNAS.lan nas # old\r\nfd00::1 nas\nbroken nas\n";
-        let found = |host| -> Vec<String> {
+        let lookup = |host| -> Vec<String> {
             static_addresses(host, hosts).iter().map(ToString::to_string).collect()
         };
-        assert_eq!(found("nas"), ["10.0.0.1", "fd00::1"]);
-        assert_eq!(found("nas.lan."), ["10.0.0.1"]);
-        assert_eq!(found("old"), [""; 0]);
-        assert_eq!(found("localhost"), ["127.0.0.1", "::1"]);
-        assert_eq!(found("192.0.2.1"), ["192.0.2.1"]);
+        assert_eq!(lookup("nas"), ["10.0.0.1", "fd00::1"]);
+        assert_eq!(lookup("nas.lan."), ["10.0.0.1"]);
+        assert_eq!(lookup("old"), [""; 0]);
+        assert_eq!(lookup("localhost"), ["127.0.0.1", "::1"]);
+        assert_eq!(lookup("192.0.2.1"), ["192.0.2.1"]);
     }
 
     #[test]
     fn addresses_need_a_host_and_a_port() {
         assert_eq!(split_address("pi-1.local:7443").unwrap(), ("pi-1.local", 7443));
         assert_eq!(split_address("[fd00::1]:80").unwrap(), ("fd00::1", 80));
-        for bad in ["pi", "pi:", ":80", "pi:http", "pi:70000", "a b:80", "http://pi:80"] {
-            assert!(matches!(split_address(bad), Err(ResolveError::Syntax(_))), "{bad}");
+        for invalid in ["pi", "pi:", ":80", "pi:http", "pi:70000", "a b:80", "http://pi:80"] {
+            assert!(matches!(split_address(invalid), Err(ResolveError::Syntax(_))), "{invalid}");
         }
     }
 }

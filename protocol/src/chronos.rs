@@ -84,10 +84,10 @@ impl JobView {
     /// Converts a job to its Chronos representation.
     pub fn of(record: &JobRecord) -> Self {
         let (job, counts) = (&record.job, &record.counts);
-        let written: Map<String, Value> = serde_json::from_str(&job.written).unwrap_or_default();
-        let or = |key: &str, usual: Value| written.get(key).cloned().unwrap_or(usual);
+        let submitted: Map<String, Value> = serde_json::from_str(&job.written).unwrap_or_default();
+        let or = |key: &str, default: Value| submitted.get(key).cloned().unwrap_or(default);
         let mib = |bytes: u64| bytes as f64 / BYTES_PER_MIB as f64;
-        let (fetch, uris) = files(&written);
+        let (fetch, uris) = files(&submitted);
         let parents = match &job.trigger {
             Trigger::Parents(parents) => {
                 Some(parents.iter().map(|parent| parent.0.clone()).collect())
@@ -130,7 +130,7 @@ impl JobView {
             run_as_user: or("runAsUser", "root".into()),
             concurrent: job.concurrent,
             max_completion_time: job.stop_after_ms.unwrap_or(0) / 1000,
-            container: written
+            container: submitted
                 .get("container")
                 .filter(|_| job.app.container.is_some())
                 .map(container),
@@ -147,14 +147,15 @@ impl JobView {
                 .then(|| format!("PT{}S", job.late_ms / 1000)),
             retry_delay_seconds: (retry_delay_ms != RETRY_DELAY_MS)
                 .then_some(retry_delay_ms / 1000),
-            max_disconnect_seconds: written.get("maxDisconnectSeconds").cloned(),
+            max_disconnect_seconds: submitted.get("maxDisconnectSeconds").cloned(),
         }
     }
 }
 
 /// Returns a job's files in both the current `fetch` format and the legacy `uris` format.
-fn files(written: &Map<String, Value>) -> (Value, Value) {
-    let list = |key: &str| written.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
+fn files(submitted: &Map<String, Value>) -> (Value, Value) {
+    let list =
+        |key: &str| submitted.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let (mut fetch, mut uris) = (list("fetch"), list("uris"));
     if fetch.is_empty() {
         let file = |uri: &Value| json!({ "uri": uri, "executable": false, "cache": false, "extract": true });

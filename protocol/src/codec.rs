@@ -55,7 +55,9 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let value = value.map_err(failed)?;
     match rest.len() {
         0 => Ok(value),
-        more => Err(failed(DecodeError::Semantic(None, format!("{more} bytes follow the value")))),
+        trailing => {
+            Err(failed(DecodeError::Semantic(None, format!("{trailing} bytes follow the value"))))
+        }
     }
 }
 
@@ -96,8 +98,8 @@ mod tests {
         let head: [u8; FRAME_HEAD_BYTES] = frame[..FRAME_HEAD_BYTES].try_into().expect("5 bytes");
         let length = body_length(&head).expect("head is good");
         assert_eq!(length, frame.len() - FRAME_HEAD_BYTES);
-        let back: Vec<String> = from_bytes(&frame[FRAME_HEAD_BYTES..]).expect("decodes");
-        assert_eq!(back, ["a"]);
+        let decoded: Vec<String> = from_bytes(&frame[FRAME_HEAD_BYTES..]).expect("decodes");
+        assert_eq!(decoded, ["a"]);
     }
 
     #[test]

@@ -185,9 +185,9 @@ impl CertificateUpdate {
             put: BTreeMap::new(),
             remove: removed.cloned().collect(),
         }];
-        for some in changed.chunks(CERTIFICATES_MAX) {
+        for chunk in changed.chunks(CERTIFICATES_MAX) {
             updates
-                .push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
+                .push(CertificateUpdate { put: chunk.iter().cloned().collect(), ..<_>::default() });
         }
         updates.retain(|certificate| *certificate != CertificateUpdate::default());
         updates
@@ -202,9 +202,9 @@ impl ServiceUpdateAssembler {
     /// Applies a message and returns the new table, or `None` if the update is not complete yet.
     pub fn push(&mut self, current: &ServiceTable, update: ServiceUpdate) -> Option<ServiceTable> {
         let mut table = self.0.take().unwrap_or_else(|| current.clone());
-        let more = update.more;
+        let has_more = update.more;
         update.apply(&mut table);
-        match more {
+        match has_more {
             true => {
                 self.0 = Some(table);
                 None
@@ -221,7 +221,7 @@ impl ServiceUpdate {
         let empty = ServiceTable::default();
         let (anew, before) = (before.is_none(), before.unwrap_or(&empty));
         // Services that did not change are shared between both tables.
-        let same = |id: &AppId, service: &Arc<Service>| {
+        let is_unchanged = |id: &AppId, service: &Arc<Service>| {
             before
                 .services
                 .get(id)
@@ -240,7 +240,8 @@ impl ServiceUpdate {
             ..ServiceUpdate::default()
         }];
         let mut tasks = 0;
-        for (id, service) in now.services.iter().filter(|(id, service)| !same(id, service)) {
+        for (id, service) in now.services.iter().filter(|(id, service)| !is_unchanged(id, service))
+        {
             if tasks > UPDATE_TASKS_MAX {
                 (tasks, updates) = (0, [updates, vec![ServiceUpdate::default()]].concat());
             }

@@ -2,9 +2,9 @@
 
 /// Explains how to enable a flag of `bramble up`, including on nodes where the user does not run
 /// that command.
-pub fn turn_on(switch: &str) -> String {
+pub fn turn_on(flag: &str) -> String {
     format!(
-        "start bramble with --{switch} (for a node booted from a bramble image: \
-         `bramble-image configure CARD --set {switch}=true`)"
+        "start bramble with --{flag} (for a node booted from a bramble image: \
+         `bramble-image configure CARD --set {flag}=true`)"
     )
 }

@@ -1,17 +1,17 @@
 //! Timestamps in Marathon's format: UTC with millisecond precision and a `Z` suffix.
 
 use bramble_core::model::Time;
+use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
-use time::OffsetDateTime;
 
 /// Formats a time as `2016-01-02T03:04:05.678Z`.
 pub fn format(time: Time) -> String {
-    let form =
+    let description =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let datetime = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
         .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    datetime.format(&form).unwrap_or_default()
+    datetime.format(&description).unwrap_or_default()
 }
 
 /// Parses an RFC 3339 timestamp with any offset. Returns `None` if the text is invalid.

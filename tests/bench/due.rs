@@ -19,14 +19,22 @@ fn main() -> Result<(), ScheduleError> {
         let (name, next) = (JobName(format!("job{number}")), schedule.next_after(NOW));
         let app = App::with_defaults(AppId::new("/job"));
         let job = Job::new(name.clone(), Trigger::Schedule(schedule), app);
-        let (left, counts, succeeded_parents, runs) = Default::default();
+        let (remaining, counts, succeeded_parents, runs) = Default::default();
         state.jobs.insert(
             name,
-            JobRecord { job, next, left, counts, succeeded_parents, runs, skips: <_>::default() }
-                .into(),
+            JobRecord {
+                job,
+                next,
+                left: remaining,
+                counts,
+                succeeded_parents,
+                runs,
+                skips: <_>::default(),
+            }
+            .into(),
         );
     }
-    for (what, at) in [("none", NOW), ("all", NOW.plus_ms(86_400_000))] {
+    for (label, at) in [("none", NOW), ("all", NOW.plus_ms(86_400_000))] {
         let mut took = [(); ROUNDS].map(|()| {
             let started = Instant::now();
             black_box(due(black_box(&state), at, at));
@@ -34,7 +42,7 @@ fn main() -> Result<(), ScheduleError> {
         });
         took.sort();
         let median = took[ROUNDS / 2];
-        println!("jobs: one look at {JOBS} jobs, {what} due: {median:.2?} (target <= 5 ms)");
+        println!("jobs: one look at {JOBS} jobs, {label} due: {median:.2?} (target <= 5 ms)");
     }
     Ok(())
 }

@@ -121,10 +121,11 @@ fn requests_reach_every_instance_and_follow_scaling() {
     let quiet = json!({"id": "quiet", "cpus": 0.1, "mem": 16, "ports": [], "cmd": "sleep 1000"});
     node.api("POST", "/v2/apps", Some(&quiet.to_string())).expect(201);
     node.running("quiet", 1);
-    let two = host_ports(&node.running("shop/web", 2));
+    let initial_ports = host_ports(&node.running("shop/web", 2));
 
     let list = task_list(&node, "/v2/tasks");
-    let addresses: String = two.iter().map(|port| format!("{ADDRESS}:{port}\t")).collect();
+    let addresses: String =
+        initial_ports.iter().map(|port| format!("{ADDRESS}:{port}\t")).collect();
     assert_eq!(list, format!("quiet\t \t{ADDRESS}\t\nshop_web\t9080\t{addresses}\n"));
     assert_eq!(
         task_list(&node, "/v2/apps/shop/web/tasks"),
@@ -132,11 +133,11 @@ fn requests_reach_every_instance_and_follow_scaling() {
     );
 
     let first = proxy(&node, None);
-    assert_served_by(&node, 9080, &two);
+    assert_served_by(&node, 9080, &initial_ports);
 
-    let three = host_ports(&scale(&node, "shop/web", 3));
+    let scaled_ports = host_ports(&scale(&node, "shop/web", 3));
     let second = proxy(&node, Some(&first));
-    assert_served_by(&node, 9080, &three);
+    assert_served_by(&node, 9080, &scaled_ports);
 
     let remaining = host_ports(&scale(&node, "shop/web", 1));
     let third = proxy(&node, Some(&second));
@@ -178,7 +179,7 @@ fn the_haproxy_command_keeps_haproxy_up_to_date() {
         "labels": {"BRAMBLE_SERVICE": "off"},
         "cmd": "echo $PORT0 >index.html; exec busybox httpd -f -p $PORT0"});
     node.api("POST", "/v2/apps", Some(&web.to_string())).expect(201);
-    let two = host_ports(&node.running("shop/web", 2));
+    let initial_ports = host_ports(&node.running("shop/web", 2));
     let (file, pid) = (node.root().join("own.cfg"), node.root().join("haproxy.pid"));
     let (file, pid) = (file.display().to_string(), pid.display().to_string());
     let reload = format!("haproxy -D -f {file} -p {pid} -sf $(cat {pid} 2>/dev/null)");
@@ -188,9 +189,9 @@ fn the_haproxy_command_keeps_haproxy_up_to_date() {
         .args(["haproxy", "--watch", "--file", &file, "--reload", &reload, "--run-dir", &run_dir])
         .spawn()
         .expect("it starts");
-    assert_served_by(&node, 9082, &two);
-    let three = host_ports(&scale(&node, "shop/web", 3));
-    assert_served_by(&node, 9082, &three);
+    assert_served_by(&node, 9082, &initial_ports);
+    let scaled_ports = host_ports(&scale(&node, "shop/web", 3));
+    assert_served_by(&node, 9082, &scaled_ports);
     watching.kill().expect("it ran");
     watching.wait().expect("it ended");
     let kill_command = format!("kill $(cat {pid})");

@@ -39,11 +39,11 @@ fn prometheus_scrapes_what_it_discovers() {
         serde_json::from_slice(&output.stdout).ok()
     };
     eventually("metrics from both tasks", || {
-        let found = query("query?query=sold_total")?["data"]["result"].as_array()?.clone();
-        let good = found
+        let results = query("query?query=sold_total")?["data"]["result"].as_array()?.clone();
+        let all_valid = results
             .iter()
             .all(|series| series["value"][1] == "7" && series["metric"]["job"] == "marathon");
-        (found.len() == 2 && good).then_some(())
+        (results.len() == 2 && all_valid).then_some(())
     });
 }
 

@@ -54,8 +54,8 @@ fn every_pod_round_trips() {
         assert!(response.header("marathon-deployment-id").is_some(), "{name}");
         let pod = definition(&node, id);
         assert!(is_superset(&pod, &request), "{name}: {pod} for {request}");
-        let back = pod.to_string();
-        node.api("PUT", &format!("/v2/pods{id}?force=true"), Some(&back)).expect(200);
+        let body = pod.to_string();
+        node.api("PUT", &format!("/v2/pods{id}?force=true"), Some(&body)).expect(200);
         assert_eq!(definition(&node, id), pod, "{name}");
         node.api("DELETE", &format!("/v2/pods{id}?force=true"), None).expect(202);
     }

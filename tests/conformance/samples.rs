@@ -68,8 +68,9 @@ fn collect_legacy_fields(at: &str, value: &Value, found: &mut Vec<String>) {
             for (key, value) in fields {
                 let inner = format!("{at}/{key}");
                 let in_docker = at == "/container/docker";
-                let moved = in_docker && ["network", "portMappings"].contains(&key.as_str());
-                if moved || at.is_empty() && (old.contains(&key.as_str()) || key == "ports") {
+                let is_relocated = in_docker && ["network", "portMappings"].contains(&key.as_str());
+                if is_relocated || at.is_empty() && (old.contains(&key.as_str()) || key == "ports")
+                {
                     found.push(inner.clone());
                 }
                 collect_legacy_fields(&inner, value, found);
@@ -87,17 +88,17 @@ fn assert_preserved(name: &str, request: &Value, app: &Value) {
         if unset {
             continue;
         }
-        let same = match (request[key].as_f64(), app[key].as_f64()) {
+        let is_equal = match (request[key].as_f64(), app[key].as_f64()) {
             (Some(request), Some(actual)) => request == actual,
             _ => request[key] == app[key],
         };
-        assert!(same, "{name}: {key} is {} and was {}", app[key], request[key]);
+        assert!(is_equal, "{name}: {key} is {} and was {}", app[key], request[key]);
     }
     let docker = &request["container"]["docker"];
     assert_eq!(app["container"]["docker"]["image"], docker["image"], "{name}");
-    let asked_mappings = docker["portMappings"].as_array();
-    let asked_mappings = asked_mappings.or(request["container"]["portMappings"].as_array());
-    for (index, mapping) in asked_mappings.into_iter().flatten().enumerate() {
+    let requested_mappings = docker["portMappings"].as_array();
+    let requested_mappings = requested_mappings.or(request["container"]["portMappings"].as_array());
+    for (index, mapping) in requested_mappings.into_iter().flatten().enumerate() {
         let actual = &app["container"]["portMappings"][index];
         assert_eq!(actual["containerPort"], mapping["containerPort"], "{name}");
         assert!(actual["servicePort"].as_u64().is_some_and(|port| port > 0), "{name}: {actual}");
@@ -174,12 +175,12 @@ fn an_array_of_apps_is_one_deployment() {
 }
 
 /// Ids of all apps of a group and of the groups below it.
-fn members(group: &Value, found: &mut Vec<String>) {
+fn members(group: &Value, ids: &mut Vec<String>) {
     for app in group["apps"].as_array().into_iter().flatten() {
-        found.push(app["id"].as_str().expect("an id").to_string());
+        ids.push(app["id"].as_str().expect("an id").to_string());
     }
     for inner in group["groups"].as_array().into_iter().flatten() {
-        members(inner, found);
+        members(inner, ids);
     }
 }
 
@@ -204,10 +205,10 @@ fn groups_are_created_with_all_their_members() {
         let response = node.api("POST", "/v2/groups", Some(text)).expect(201);
         let location = format!("http://localhost:8080/v2/groups{id}");
         assert_eq!(response.header("location"), Some(location.as_str()), "{name}");
-        let mut found = Vec::new();
-        members(&node.get(&format!("/v2/groups{id}")), &mut found);
-        found.sort();
-        assert_eq!(found, expected, "{name}");
+        let mut ids = Vec::new();
+        members(&node.get(&format!("/v2/groups{id}")), &mut ids);
+        ids.sort();
+        assert_eq!(ids, expected, "{name}");
         node.api("POST", "/v2/groups", Some(text)).expect(409);
     }
 }

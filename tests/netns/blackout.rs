@@ -42,7 +42,7 @@ fn every_address_changes_at_once() {
     }
     // The first network interface has the same, fixed address on every host.
     let hosts = hosts(3, 2).into_iter().map(|host| host.nat()).collect();
-    let mut cluster = Cluster::form_of(hosts, 3);
+    let mut cluster = Cluster::form_with_hosts(hosts, 3);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("still", "77022", 5));
     let before = cluster.wait_for_sleepers("77022", 5);
@@ -68,7 +68,7 @@ fn every_address_changes_while_a_master_is_dead() {
         return;
     }
     let hosts = hosts(5, 0).into_iter().map(|host| host.nat()).collect();
-    let mut cluster = Cluster::form_of(hosts, 5);
+    let mut cluster = Cluster::form_with_hosts(hosts, 5);
     let clients = cluster.lab.clients(2);
     cluster.lab.kill(4);
     let survivors = [0, 1, 2, 3];

@@ -20,7 +20,7 @@ const BOOTSTRAP_MESSAGE: &str = "no existing cluster found, bootstrapping";
 /// Longest random pause before the next node is switched on, in milliseconds.
 const GAP_MS_MAX: usize = 700;
 /// Between one and two times the period for which a node listens before it bootstraps.
-const LONGER_THAN_LISTENING: Duration = Duration::from_secs(13);
+const LONGER_THAN_DISCOVERY_WINDOW: Duration = Duration::from_secs(13);
 
 /// Hosts on a switch, and the output of `bramble cluster new` for them.
 struct BootstrapLab {
@@ -70,12 +70,14 @@ impl BootstrapLab {
         self.cluster.lab.node_mut(host).spawn_with(&["--founding", &file]);
     }
 
-    fn has_logged(&self, host: usize, what: &str) -> bool {
-        self.cluster.lab.node(host).log().contains(what)
+    fn has_logged(&self, host: usize, message: &str) -> bool {
+        self.cluster.lab.node(host).log().contains(message)
     }
 
-    fn wait_for_log(&self, host: usize, what: &str) {
-        eventually(&format!("host {host}: {what:?}"), || self.has_logged(host, what).then_some(()));
+    fn wait_for_log(&self, host: usize, message: &str) {
+        eventually(&format!("host {host}: {message:?}"), || {
+            self.has_logged(host, message).then_some(())
+        });
     }
 
     /// Returns the total number of bootstraps on all hosts.
@@ -90,7 +92,7 @@ impl BootstrapLab {
         status["cluster"].as_str().map(str::to_string)
     }
 
-    fn has_an_api(&self, host: usize) -> bool {
+    fn serves_api(&self, host: usize) -> bool {
         // Check the log: the port is open from the start, but a request would block until the node
         // has joined.
         self.has_logged(host, "API listening")
@@ -110,7 +112,7 @@ impl BootstrapLab {
         println!("{} hosts are one cluster after {:?}", all.len(), self.start.elapsed());
         for host in all {
             assert_eq!(self.cluster_of(host).as_deref(), Some(self.id.as_str()), "host {host}");
-            assert!(self.has_an_api(host));
+            assert!(self.serves_api(host));
         }
     }
 }
@@ -141,7 +143,7 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
     }
     for host in 0..7 {
         eight.wait_for_log(host, "waiting to discover a cluster node");
-        assert!(!eight.has_an_api(host), "host {host} has a cluster of its own");
+        assert!(!eight.serves_api(host), "host {host} has a cluster of its own");
     }
     // A read-only bootstrap file works too.
     let file = eight.copy(7);
@@ -169,11 +171,11 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     let mut eight = BootstrapLab::new(8);
     // Start the nodes, including the bootstrap node, in a random order with pauses.
     let mut draw = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut drawn = |below: usize| {
+    let mut drawn = |bound: usize| {
         draw ^= draw << 13;
         draw ^= draw >> 7;
         draw ^= draw << 17;
-        (draw % below as u64) as usize
+        (draw % bound as u64) as usize
     };
     let mut order: Vec<usize> = (0..8).collect();
     (1..8).rev().for_each(|n| order.swap(n, drawn(n + 1)));
@@ -193,7 +195,7 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     eight.wait_for_log(bootstrap_host, BOOTSTRAP_MESSAGE);
     eight.cluster.lab.node_mut(bootstrap_host).stop(Signal::SIGKILL);
     throughout(OBSERVATION_PERIOD, "no host has a cluster of its own", || {
-        (0..8).filter(|host| *host != bootstrap_host).all(|host| !eight.has_an_api(host))
+        (0..8).filter(|host| *host != bootstrap_host).all(|host| !eight.serves_api(host))
     });
     eight.start_again_with(bootstrap_host, &file);
     eight.wait_for_one_cluster();
@@ -207,24 +209,26 @@ fn only_one_node_with_the_same_file_bootstraps() {
     if !can_set_up("a founding file given twice") {
         return;
     }
-    let mut three = BootstrapLab::new(4);
-    three.start_with_token(3);
+    let mut lab = BootstrapLab::new(4);
+    lab.start_with_token(3);
     // One node has no network, so it must not conclude that no cluster exists.
-    three.cluster.lab.cut(2);
-    let files: Vec<PathBuf> = (0..3).map(|host| three.start_with_file(host)).collect();
-    three.wait_for_log(2, "no network");
+    lab.cluster.lab.cut(2);
+    let files: Vec<PathBuf> = (0..3).map(|host| lab.start_with_file(host)).collect();
+    lab.wait_for_log(2, "no network");
     for host in [0, 1, 3] {
-        three.cluster.wait_for("a cluster of the connected nodes", || three.cluster_of(host));
+        lab.cluster.wait_for("a cluster of the connected nodes", || lab.cluster_of(host));
     }
-    assert_eq!(three.bootstrap_count(), 1);
-    assert!((0..2).any(|host| three.has_logged(host, "has priority; waiting to join it")));
-    let rest = LONGER_THAN_LISTENING.saturating_sub(three.start.elapsed());
-    throughout(rest.max(OBSERVATION_PERIOD), "a node without a network does not bootstrap", || {
-        !three.has_an_api(2)
-    });
-    three.cluster.lab.reconnect(2);
-    three.wait_for_one_cluster();
-    assert_eq!(three.bootstrap_count(), 1);
+    assert_eq!(lab.bootstrap_count(), 1);
+    assert!((0..2).any(|host| lab.has_logged(host, "has priority; waiting to join it")));
+    let remaining = LONGER_THAN_DISCOVERY_WINDOW.saturating_sub(lab.start.elapsed());
+    throughout(
+        remaining.max(OBSERVATION_PERIOD),
+        "a node without a network does not bootstrap",
+        || !lab.serves_api(2),
+    );
+    lab.cluster.lab.reconnect(2);
+    lab.wait_for_one_cluster();
+    assert_eq!(lab.bootstrap_count(), 1);
     assert!(files.iter().all(|file| !file.exists()), "nodes that joined also remove the file");
 }
 
@@ -233,26 +237,26 @@ fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
     if !can_set_up("a card written anew") {
         return;
     }
-    let mut three = BootstrapLab::new(3);
-    three.start_with_file(0);
-    (1..3).for_each(|host| three.start_with_token(host));
-    three.wait_for_one_cluster();
-    three.cluster.wait_healthy();
-    three.cluster.lab.power_off(0);
-    let data = three.cluster.lab.node(0).data_dir();
+    let mut lab = BootstrapLab::new(3);
+    lab.start_with_file(0);
+    (1..3).for_each(|host| lab.start_with_token(host));
+    lab.wait_for_one_cluster();
+    lab.cluster.wait_healthy();
+    lab.cluster.lab.power_off(0);
+    let data = lab.cluster.lab.node(0).data_dir();
     std::fs::remove_dir_all(data).expect("removed");
-    three.cluster.lab.boot(0);
-    let file = three.start_with_file(0);
+    lab.cluster.lab.boot(0);
+    let file = lab.start_with_file(0);
     within(EVENTUALLY_TIMEOUT, "the founder back", || {
         // While the cluster still counts the old node as connected, it may reject a new node with
         // the same name, which then exits. Restart it, as a service manager would.
-        if !three.cluster.lab.node_mut(0).is_up() {
-            three.start_again_with(0, &file);
+        if !lab.cluster.lab.node_mut(0).is_up() {
+            lab.start_again_with(0, &file);
         }
-        (three.cluster_of(0)? == three.id && !file.exists()).then_some(())
+        (lab.cluster_of(0)? == lab.id && !file.exists()).then_some(())
     });
     // The log still contains the original bootstrap.
-    assert_eq!(three.bootstrap_count(), 1);
+    assert_eq!(lab.bootstrap_count(), 1);
 }
 
 #[test]
@@ -260,16 +264,16 @@ fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
     if !can_set_up("founders apart") {
         return;
     }
-    let mut two = BootstrapLab::new(2);
-    two.cluster.lab.split(&[&[0], &[1]]);
-    (0..2).for_each(|host| drop(two.start_with_file(host)));
+    let mut lab = BootstrapLab::new(2);
+    lab.cluster.lab.split(&[&[0], &[1]]);
+    (0..2).for_each(|host| drop(lab.start_with_file(host)));
     for host in 0..2 {
-        two.cluster.wait_for("a cluster of one", || two.cluster_of(host));
+        lab.cluster.wait_for("a cluster of one", || lab.cluster_of(host));
     }
-    assert_eq!(two.bootstrap_count(), 2, "neither node can know of the other");
-    two.cluster.lab.unite();
-    two.wait_for_one_cluster();
-    assert!((0..2).any(|host| two.has_logged(host, "abandoning this node's bootstrap")));
+    assert_eq!(lab.bootstrap_count(), 2, "neither node can know of the other");
+    lab.cluster.lab.unite();
+    lab.wait_for_one_cluster();
+    assert!((0..2).any(|host| lab.has_logged(host, "abandoning this node's bootstrap")));
 }
 
 #[test]
@@ -277,17 +281,17 @@ fn a_waiting_node_bootstraps_when_the_preferred_node_disappears() {
     if !can_set_up("a founder that is gone") {
         return;
     }
-    let mut two = BootstrapLab::new(2);
-    (0..2).for_each(|host| drop(two.start_with_file(host)));
-    let waits = two.cluster.wait_for("one that waits", || {
-        (0..2).find(|host| two.has_logged(*host, "has priority; waiting to join it"))
+    let mut lab = BootstrapLab::new(2);
+    (0..2).for_each(|host| drop(lab.start_with_file(host)));
+    let waiting_host = lab.cluster.wait_for("one that waits", || {
+        (0..2).find(|host| lab.has_logged(*host, "has priority; waiting to join it"))
     });
-    assert_eq!(two.bootstrap_count(), 0);
+    assert_eq!(lab.bootstrap_count(), 0);
     // Cut the power, so that the node cannot announce its shutdown.
-    two.cluster.lab.power_off(1 - waits);
-    two.cluster.wait_for("a cluster of the other", || two.cluster_of(waits));
-    two.cluster.lab.boot(1 - waits);
-    two.start_with_file(1 - waits);
-    two.wait_for_one_cluster();
-    assert_eq!(two.bootstrap_count(), 1);
+    lab.cluster.lab.power_off(1 - waiting_host);
+    lab.cluster.wait_for("a cluster of the other", || lab.cluster_of(waiting_host));
+    lab.cluster.lab.boot(1 - waiting_host);
+    lab.start_with_file(1 - waiting_host);
+    lab.wait_for_one_cluster();
+    assert_eq!(lab.bootstrap_count(), 1);
 }

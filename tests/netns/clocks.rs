@@ -20,7 +20,7 @@ fn clocks_decades_apart_form_elect_and_run() {
     for (host, offset) in [(0, format!("-{now}")), (1, SEVENTY_YEARS_S.to_string())] {
         all[host] = all[host].clone().env(OFFSET, &offset);
     }
-    let mut cluster = Cluster::form_of(all, 3);
+    let mut cluster = Cluster::form_with_hosts(all, 3);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("timeless", "77031", 4));
     cluster.wait_for_sleepers("77031", 4);

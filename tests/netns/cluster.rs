@@ -27,7 +27,7 @@ impl Cluster {
     /// Set up and form a cluster; returns when all hosts have joined, with as many voters as
     /// masters.
     pub fn form(masters: usize, agents: usize) -> Self {
-        Self::form_of(hosts(masters, agents), masters)
+        Self::form_with_hosts(hosts(masters, agents), masters)
     }
 
     /// Set up the hosts, but form no cluster.
@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::form`], for hosts with special settings.
-    pub fn form_of(hosts: Vec<Host>, masters: usize) -> Self {
+    pub fn form_with_hosts(hosts: Vec<Host>, masters: usize) -> Self {
         let mut cluster = Self::of(hosts, masters);
         cluster.start_all();
         cluster
@@ -144,8 +144,8 @@ impl Cluster {
     }
 
     /// Waits for a condition. On timeout, every node prints its log when it is dropped.
-    pub fn wait_for<T>(&self, what: &str, found: impl FnMut() -> Option<T>) -> T {
-        within(EVENTUALLY_TIMEOUT, what, found)
+    pub fn wait_for<T>(&self, description: &str, poll: impl FnMut() -> Option<T>) -> T {
+        within(EVENTUALLY_TIMEOUT, description, poll)
     }
 
     /// Sends a write to any of these hosts. Panics if none of them accepts it.
@@ -172,12 +172,12 @@ impl Cluster {
 
     /// Returns the PIDs of `sleep MARK` processes by host. These are the tasks that really run,
     /// regardless of what the masters report.
-    pub fn sleepers(&self, mark: &str) -> BTreeMap<usize, Vec<i32>> {
+    pub fn sleepers(&self, marker: &str) -> BTreeMap<usize, Vec<i32>> {
         let of = |host: usize| {
             let mut pids = cgroup_processes(&self.lab.node(host).cgroup_parent);
             pids.retain(|pid| {
                 let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-                line == format!("sleep\0{mark}\0").as_bytes()
+                line == format!("sleep\0{marker}\0").as_bytes()
             });
             (host, pids)
         };
@@ -185,17 +185,17 @@ impl Cluster {
     }
 
     /// Waits until exactly `count` `sleep MARK` processes run, and returns them by host.
-    pub fn wait_for_sleepers(&self, mark: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
-        self.wait_for(&format!("{count} times sleep {mark}"), || {
-            let found = self.sleepers(mark);
+    pub fn wait_for_sleepers(&self, marker: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
+        self.wait_for(&format!("{count} times sleep {marker}"), || {
+            let found = self.sleepers(marker);
             (found.values().map(Vec::len).sum::<usize>() == count).then_some(found)
         })
     }
 }
 
 /// Returns the definition of an app whose instances run `sleep MARK`.
-pub fn sleep_app(id: &str, mark: &str, instances: usize) -> String {
+pub fn sleep_app(id: &str, marker: &str, instances: usize) -> String {
     format!(
-        r#"{{"id":"{id}","cmd":"exec sleep {mark}","cpus":0.05,"mem":16,"instances":{instances}}}"#
+        r#"{{"id":"{id}","cmd":"exec sleep {marker}","cpus":0.05,"mem":16,"instances":{instances}}}"#
     )
 }

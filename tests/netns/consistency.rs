@@ -7,9 +7,12 @@ use bramble_tests::lab::{Clients, INITIAL};
 /// Stops the clients, then checks their history and the final value on every node.
 pub fn assert_consistent(cluster: &Cluster, clients: Clients) {
     let history = clients.stop();
-    let written = acknowledged(&history);
-    assert!(written > 0, "nothing was ever acknowledged, so nothing was tested: {history:?}");
-    println!("{} requests, {written} acknowledged writes", history.len());
+    let acknowledged_writes = acknowledged(&history);
+    assert!(
+        acknowledged_writes > 0,
+        "nothing was ever acknowledged, so nothing was tested: {history:?}"
+    );
+    println!("{} requests, {acknowledged_writes} acknowledged writes", history.len());
     check(&history, INITIAL).expect("linearizable");
     let values = cluster.lab.register();
     assert!(values.iter().all(|value| *value == values[0]), "nodes disagree: {values:?}");

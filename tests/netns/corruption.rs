@@ -40,7 +40,7 @@ enum Outcome {
     ReportedAndRestored,
 }
 
-fn state_files(directory: &Path, found: &mut Vec<PathBuf>) {
+fn state_files(directory: &Path, files: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory)
         .expect("the file is accessible")
         .map(|entry| entry.expect("an entry"))
@@ -48,9 +48,9 @@ fn state_files(directory: &Path, found: &mut Vec<PathBuf>) {
         let metadata = entry.metadata().expect("the file is accessible");
         if SKIPPED.iter().any(|name| entry.file_name() == *name) {
         } else if metadata.is_dir() {
-            state_files(&entry.path(), found);
+            state_files(&entry.path(), files);
         } else if metadata.len() > 0 {
-            found.push(entry.path());
+            files.push(entry.path());
         }
     }
 }
@@ -72,18 +72,18 @@ fn damage(path: &Path, kind: Damage, rng: &mut StdRng) -> usize {
     at
 }
 
-fn populated(masters: usize, mark: &str) -> Cluster {
-    let cluster = Cluster::form_of(hosts(masters, 0), masters);
+fn populated(masters: usize, marker: &str) -> Cluster {
+    let cluster = Cluster::form_with_hosts(hosts(masters, 0), masters);
     let node = cluster.lab.node(0);
     assert!(node.bramble_with_input(&["secret", "put", "password"], b"secret").status.success());
-    node.load(&BusyboxImage::new(IMAGE, &["sleep", mark]));
+    node.load(&BusyboxImage::new(IMAGE, &["sleep", marker]));
     let menu = json!({"id": "menu", "cpus": 0.1, "mem": 16, "instances": masters,
         "constraints": [["hostname", "UNIQUE"]], "container": {"docker": {"image": IMAGE}},
         "unreachableStrategy": "disabled"});
     cluster.write(&[0], "POST", "/v2/apps", &menu.to_string());
-    cluster.write(&[0], "POST", "/v2/apps", &database("master1", mark));
+    cluster.write(&[0], "POST", "/v2/apps", &database("master1", marker));
     for number in 0..IDLE_APPS {
-        cluster.write(&[0], "POST", "/v2/apps", &sleep_app(&format!("idle{number}"), mark, 0));
+        cluster.write(&[0], "POST", "/v2/apps", &sleep_app(&format!("idle{number}"), marker, 0));
     }
     node.deployed();
     cluster
@@ -135,11 +135,11 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
     }
 }
 
-fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, usize> {
+fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome, usize> {
     let cases = std::env::var("BRAMBLE_CORRUPTION_CASES")
         .map_or(default_cases, |n| n.parse().expect("a number"));
-    let mut cluster = populated(masters, mark);
-    let tasks = cluster.wait_for_sleepers(mark, masters + 1);
+    let mut cluster = populated(masters, marker);
+    let tasks = cluster.wait_for_sleepers(marker, masters + 1);
     let mut rng = StdRng::seed_from_u64(masters as u64);
     let (mut outcomes, mut pending) = (BTreeMap::new(), Vec::new());
     for case in 0..cases {
@@ -186,10 +186,10 @@ fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, 
             masters
         );
         node.doctor_passes();
-        assert_eq!(cluster.sleepers(mark), tasks, "the tasks keep running");
+        assert_eq!(cluster.sleepers(marker), tasks, "the tasks keep running");
     }
-    let starts = cluster.lab.node(0).succeeds(&["exec", "db", "--", "cat", "data/starts"]);
-    assert_eq!(starts, "started\n");
+    let start_log = cluster.lab.node(0).succeeds(&["exec", "db", "--", "cat", "data/starts"]);
+    assert_eq!(start_log, "started\n");
     println!("{masters} masters, {cases} cases: {outcomes:?}");
     outcomes
 }
@@ -261,7 +261,7 @@ fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     if !can_set_up("corruption") {
         return;
     }
-    let mut cluster = Cluster::form_of(hosts(1, 1), 1);
+    let mut cluster = Cluster::form_with_hosts(hosts(1, 1), 1);
     cluster.write(&[0], "POST", "/v2/apps", &database("agent1", MARK));
     cluster.lab.node(0).deployed();
     cluster.wait_for_sleepers(MARK, 1);

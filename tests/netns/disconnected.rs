@@ -17,8 +17,8 @@ fn a_disconnected_node_serves_its_task_states_and_logs() {
             "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test -e up"},
                 "intervalSeconds": 1, "gracePeriodSeconds": 1}]})
     };
-    let stops = json!({"BRAMBLE_ON_PARTITION": "stop:1s"});
-    for app in [app("stays", json!({})), app("stops", stops)] {
+    let stop_labels = json!({"BRAMBLE_ON_PARTITION": "stop:1s"});
+    for app in [app("stays", json!({})), app("stops", stop_labels)] {
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
     for id in ["stays", "stops"] {

@@ -32,10 +32,10 @@ fn every_node_resolves_app_names() {
         cluster.write(&[0], "PUT", path, &app.to_string());
     };
     let wait_resolves = |cluster: &Cluster, at: usize, hosts: &[usize]| {
-        let want = vec![cluster.lab.address(at).to_string()];
+        let expected = vec![cluster.lab.address(at).to_string()];
         for server in hosts {
             cluster.wait_for(&format!("the name at host {server}"), || {
-                (resolve(cluster, 1, *server, "db-prod.marathon.mesos") == want).then_some(())
+                (resolve(cluster, 1, *server, "db-prod.marathon.mesos") == expected).then_some(())
             });
         }
     };

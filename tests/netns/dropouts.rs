@@ -11,20 +11,20 @@ use std::time::Duration;
 const DROPOUT: Duration = Duration::from_secs(7);
 
 /// Start a task on each of three nodes. Any of them may also run elsewhere.
-fn spread(cluster: &Cluster, mark: &str) {
-    let app = json!({"id": "web", "cmd": format!("exec sleep {mark}"), "cpus": 0.05, "mem": 16,
+fn spread(cluster: &Cluster, marker: &str) {
+    let app = json!({"id": "web", "cmd": format!("exec sleep {marker}"), "cpus": 0.05, "mem": 16,
         "instances": 3, "constraints": [["hostname", "GROUP_BY"]]});
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    assert_eq!(cluster.wait_for_sleepers(mark, 3).len(), 3);
+    assert_eq!(cluster.wait_for_sleepers(marker, 3).len(), 3);
 }
 
-fn survives_a_dropout(cluster: &Cluster, host: usize, mark: &str) {
-    let before = cluster.wait_for_sleepers(mark, 3);
-    cluster.lab.mute(host, true);
-    throughout(DROPOUT, "no task is replaced", || cluster.sleepers(mark) == before);
-    cluster.lab.mute(host, false);
+fn survives_a_dropout(cluster: &Cluster, host: usize, marker: &str) {
+    let before = cluster.wait_for_sleepers(marker, 3);
+    cluster.lab.drop_outgoing(host, true);
+    throughout(DROPOUT, "no task is replaced", || cluster.sleepers(marker) == before);
+    cluster.lab.drop_outgoing(host, false);
     cluster.wait_healthy();
-    assert_eq!(cluster.sleepers(mark), before);
+    assert_eq!(cluster.sleepers(marker), before);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     assert!(node.succeeds(&["settings", "dropout-tolerance=5m"]).contains("300s"));
     survives_a_dropout(&cluster, 2, MARK);
     node.succeeds(&["settings", "dropout-tolerance=1s"]);
-    cluster.lab.mute(2, true);
+    cluster.lab.drop_outgoing(2, true);
     cluster.wait_for_sleepers(MARK, 4);
     node.doctor_reports("agent2");
 }
@@ -58,9 +58,9 @@ fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     cluster.lab.node(0).doctor_reports("agent1");
     cluster.lab.power_on(1);
     cluster.wait_healthy();
-    cluster.lab.mute(2, true);
+    cluster.lab.drop_outgoing(2, true);
     cluster.lab.node(0).doctor_reports("agent2");
-    cluster.lab.mute(2, false);
+    cluster.lab.drop_outgoing(2, false);
     cluster.wait_healthy();
     let recorded = || cluster.lab.node(0).log().matches(RECORDED).count();
     cluster.wait_for("the dropout is recorded", || (recorded() > 0).then_some(()));

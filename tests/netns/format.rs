@@ -56,8 +56,8 @@ fn store() -> Value {
 
 fn fill(cluster: &Cluster) {
     let node = cluster.lab.node(0);
-    let put = node.bramble_with_input(&["secret", "put", "prod/password"], PASSWORD.as_bytes());
-    assert!(put.status.success(), "{put:?}");
+    let output = node.bramble_with_input(&["secret", "put", "prod/password"], PASSWORD.as_bytes());
+    assert!(output.status.success(), "{output:?}");
     node.load(&BusyboxImage::new(IMAGE, &["sleep", "100000"]));
     let menu = json!({
         "id": "menu", "cpus": 0.1, "mem": 16, "labels": {"HAPROXY_GROUP": "external"},

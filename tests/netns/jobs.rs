@@ -73,7 +73,7 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
     let job = json!({"command": "exec sleep 77091", "retries": 0, "mem": 8, "disk": 1,
         "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/long", &job.to_string());
-    let runs = |cluster: &Cluster, expected: Value| {
+    let wait_for_runs = |cluster: &Cluster, expected: Value| {
         cluster.wait_for(&format!("the runs {expected}"), || {
             let job = cluster.try_get(0, "/v1/bramble/jobs/long")?;
             let states: Value =
@@ -82,7 +82,7 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
         });
     };
     cluster.write(&[0], "POST", "/v1/bramble/jobs/long/runs", "");
-    runs(&cluster, json!(["running"]));
+    wait_for_runs(&cluster, json!(["running"]));
     let mut second = cluster.lab.node(0).command(&["job", "run", "long", "--", "--wrong"]);
     let mut second = second.stderr(Stdio::piped()).spawn().expect("it starts");
     let mut stderr_lines =
@@ -95,6 +95,6 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
     let stderr_lines: Vec<String> = stderr_lines.collect();
     assert!(stderr_lines.iter().any(|line| line.contains("--wrong")), "{stderr_lines:?}");
     assert_eq!(second.wait().expect("it ends").code(), Some(1));
-    runs(&cluster, json!(["failed", "unknown"]));
+    wait_for_runs(&cluster, json!(["failed", "unknown"]));
     assert!(cluster.sleepers("77091").is_empty());
 }

@@ -88,10 +88,10 @@ fn a_leader_that_is_cut_off_steps_down() {
     let clients = cluster.lab.clients(CLIENTS);
     let leader = cluster.leader();
     let rest = others(&cluster, leader);
-    let cut = clients.now();
+    let partitioned_at = clients.now();
     cluster.lab.cut(leader);
     cluster.leader_among(&rest);
-    println!("leader cut off: writable after {:?}", clients.until_writable(cut));
+    println!("leader cut off: writable after {:?}", clients.until_writable(partitioned_at));
     // The old leader must refuse writes, because they would be lost.
     cluster.wait_for("the old leader to reject writes", || {
         let body = r#"{"env":{"NEVER":"1"}}"#;
@@ -119,8 +119,8 @@ fn a_leader_behind_a_one_way_partition_is_replaced() {
     let clients = cluster.lab.clients(CLIENTS);
     type Fault = fn(&Cluster, usize, bool);
     let faults: [(&str, Fault); 2] = [
-        ("mute", |cluster, host, on| cluster.lab.mute(host, on)),
-        ("deaf", |cluster, host, on| cluster.lab.drop_incoming(host, on)),
+        ("mute", |cluster, host, enabled| cluster.lab.drop_outgoing(host, enabled)),
+        ("deaf", |cluster, host, enabled| cluster.lab.drop_incoming(host, enabled)),
     ];
     for (name, fault) in faults {
         let leader = cluster.leader();
@@ -154,8 +154,9 @@ fn slow_links_do_not_cause_repeated_elections() {
         slow.iter().for_each(|host| cluster.lab.slow(*host, None));
     }
     let elections = cluster.term() - before;
-    let written = clients.so_far().iter().filter(|operation| operation.invoked > since).count();
-    println!("slow links: {elections} elections, {written} requests");
+    let operation_count =
+        clients.so_far().iter().filter(|operation| operation.invoked > since).count();
+    println!("slow links: {elections} elections, {operation_count} requests");
     assert!(elections <= ELECTIONS_MAX, "{elections} elections");
     clients.until_writable(clients.now());
     assert_consistent(&cluster, clients);

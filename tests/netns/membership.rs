@@ -55,17 +55,17 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     let app = sleep_app("moved", "77101", 5);
     let spread = app.replacen('{', r#"{"constraints":[["hostname","MAX_PER","2"]],"#, 1);
     cluster.write(&[0], "POST", "/v2/apps", &spread);
-    let found = cluster.wait_for_sleepers("77101", 5);
-    assert!(found.contains_key(&removed), "{found:?}");
+    let sleepers = cluster.wait_for_sleepers("77101", 5);
+    assert!(sleepers.contains_key(&removed), "{sleepers:?}");
     let before = cluster.token();
 
     // Any node accepts the command, another agent as well.
     let stdout = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
     assert!(stdout.contains("agent1") && stdout.contains("token"), "{stdout}");
     cluster.wait_for("four tasks, none on the removed node", || {
-        let found = cluster.sleepers("77101");
-        let migrated: usize = found.values().map(Vec::len).sum();
-        (migrated == 4 && !found.contains_key(&removed)).then_some(())
+        let sleepers = cluster.sleepers("77101");
+        let migrated: usize = sleepers.values().map(Vec::len).sum();
+        (migrated == 4 && !sleepers.contains_key(&removed)).then_some(())
     });
     cluster.wait_for("status reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
@@ -194,7 +194,7 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
         return;
     }
     // One voter of two masters: with an even number, the other one is a learner.
-    let cluster = Cluster::form_of(hosts(2, 0), 1);
+    let cluster = Cluster::form_with_hosts(hosts(2, 0), 1);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77103", 1));
     cluster.wait_for_sleepers("77103", 1);
     cluster.wait_for("a master that could lead", || {
@@ -279,8 +279,8 @@ fn cloned_disks_and_duplicate_names_are_detected() {
     assert!(status.contains("another host is using the key of agent1"), "{status}");
     // The original agent is unaffected, and the clone ran nothing.
     assert_eq!(cluster.agent_id(0, "agent1"), id);
-    let found = cluster.wait_for_sleepers("77103", 4);
-    assert!(!found.contains_key(&second), "{found:?}");
+    let sleepers = cluster.wait_for_sleepers("77103", 4);
+    assert!(!sleepers.contains_key(&second), "{sleepers:?}");
 
     let data = cluster.lab.node(second).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];

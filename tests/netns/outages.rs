@@ -41,8 +41,8 @@ fn no_task_runs_twice_after_a_partitioned_agent_returns() {
     let victim_tasks = before[&victim].len();
     cluster.lab.cut(victim);
     // The tasks are replaced elsewhere, but the originals keep running on the unreachable agent.
-    let both = cluster.wait_for_sleepers("77012", 8 + victim_tasks);
-    assert_eq!(both[&victim], before[&victim]);
+    let during_partition = cluster.wait_for_sleepers("77012", 8 + victim_tasks);
+    assert_eq!(during_partition[&victim], before[&victim]);
     cluster.lab.reconnect(victim);
     cluster.wait_healthy();
     cluster.wait_for_sleepers("77012", 8);

@@ -44,10 +44,10 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
         assert_eq!(task["ipAddresses"][0]["ipAddress"], host);
         for from in cluster.lab.everyone() {
             let address = format!("{host}:{}", task["ports"][0]);
-            let got = cluster.wait_for(&format!("an answer of {address}"), || {
+            let reported_host = cluster.wait_for(&format!("an answer of {address}"), || {
                 fetch(&cluster, from, &address).ok()
             });
-            assert_eq!(got, host, "the task's $HOST");
+            assert_eq!(reported_host, host, "the task's $HOST");
         }
     }
     // `status` describes the queried node, not the leader.
@@ -84,7 +84,7 @@ fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
         return;
     }
     let hosts = crate::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
-    let cluster = Cluster::form_of(hosts, 1);
+    let cluster = Cluster::form_with_hosts(hosts, 1);
     let app = json!({"id": "first", "cmd": "sleep 79", "cpus": 0.05, "mem": 16,
         "constraints": [["hostname", "CLUSTER", "master1"]]});
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
@@ -111,15 +111,15 @@ fn container_addresses_do_not_collide_across_nodes() {
             "constraints": [["hostname", "CLUSTER", name]]});
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
-    let inside = |app: &str| {
+    let container_address = |app: &str| {
         let task = running(&cluster, app, 1).remove(0);
         task["ipAddresses"][0]["ipAddress"].as_str().expect("an address").to_string()
     };
-    let (first, two) = (inside("one"), inside("two"));
-    assert_ne!(first, two);
+    let (first, second) = (container_address("one"), container_address("two"));
+    assert_ne!(first, second);
     assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 0, &first).ok()), "one");
-    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 1, &two).ok()), "two");
-    let result = fetch(&cluster, 0, &two);
+    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 1, &second).ok()), "two");
+    let result = fetch(&cluster, 0, &second);
     assert!(result.is_err(), "{result:?}");
 }
 

@@ -135,7 +135,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
 
 /// A server that listens at once but returns 503 for its first seconds. It never responds at
 /// `/hang`.
-const WARMS_UP: &str = r#"
+const SLOW_START_SERVER: &str = r#"
 import http.server, sys, threading, time
 warm = time.monotonic() + 4
 class Web(http.server.BaseHTTPRequestHandler):
@@ -149,7 +149,7 @@ http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()
 "#;
 
 fn warming(id: &str, port: u16, labels: &Value) -> Value {
-    json!({"id": id, "cmd": format!("exec python3 -c '{WARMS_UP}' $PORT0"), "cpus": 0.2, "mem": 32,
+    json!({"id": id, "cmd": format!("exec python3 -c '{SLOW_START_SERVER}' $PORT0"), "cpus": 0.2, "mem": 32,
         "labels": labels, "portDefinitions": [{"port": port}]})
 }
 
@@ -210,9 +210,9 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
         put(&format!("{app_path}&force=true"), &app);
         wait_for_instances(&cluster, "shop/web", 0);
         // This is the request that `bramble deploy` and the web UI send.
-        let mut again = app.clone();
-        again["instances"] = 0.into();
-        put(app_path, &again);
+        let mut redeployed = app.clone();
+        redeployed["instances"] = 0.into();
+        put(app_path, &redeployed);
         assert!(why().contains("the next request starts it"), "{}", why());
         put(path, &stop);
         assert!(why().contains("stopped. Start it with"), "{path}: {}", why());

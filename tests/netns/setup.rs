@@ -22,9 +22,9 @@ fn the_lab_controls_links_addresses_and_power() {
     lab.reconnect(1);
     eventually("connectivity after the repair", || reaches(&lab, 0, 1).then_some(()));
     // Packet loss in either direction is enough to lose the reply.
-    lab.mute(1, true);
+    lab.drop_outgoing(1, true);
     assert!(!reaches(&lab, 0, 1));
-    lab.mute(1, false);
+    lab.drop_outgoing(1, false);
     lab.drop_incoming(1, true);
     assert!(!reaches(&lab, 0, 1));
     lab.drop_incoming(1, false);
@@ -60,8 +60,8 @@ fn nothing_of_a_node_is_left_when_its_power_is_cut() {
     let (parent, root) = (lab.node(0).cgroup_parent.clone(), lab.node(0).root().to_path_buf());
     assert!(Leftovers::of(&parent, &root, &root.join("run")).processes.len() >= 2);
     lab.power_off(0);
-    let none = Leftovers::default();
-    assert_eq!(Leftovers::of(&parent, &root, &root.join("run")), none);
+    let no_leftovers = Leftovers::default();
+    assert_eq!(Leftovers::of(&parent, &root, &root.join("run")), no_leftovers);
     // The disk is unchanged: the app runs again.
     lab.power_on(0);
     eventually("a leader", || {
@@ -72,6 +72,6 @@ fn nothing_of_a_node_is_left_when_its_power_is_cut() {
     bramble_tests::history::check(&history, bramble_tests::lab::INITIAL).expect("linearizable");
     println!("{} requests", history.len());
     drop(lab);
-    assert_eq!(Leftovers::of(&parent, &root, &root.join("run")), none);
+    assert_eq!(Leftovers::of(&parent, &root, &root.join("run")), no_leftovers);
     assert!(!root.exists());
 }

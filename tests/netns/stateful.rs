@@ -11,8 +11,9 @@ const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(12);
 
 /// An app on `host` that appends a line to its volume at each start, and fails if another task
 /// holds the volume.
-pub fn database(host: &str, mark: &str) -> String {
-    let cmd = format!("flock -n data/lock sh -c 'echo started >> data/starts; exec sleep {mark}'");
+pub fn database(host: &str, marker: &str) -> String {
+    let cmd =
+        format!("flock -n data/lock sh -c 'echo started >> data/starts; exec sleep {marker}'");
     json!({"id": "db", "cmd": cmd, "cpus": 0.1, "mem": 16, "taskKillGracePeriodSeconds": 1,
         "constraints": [["hostname", "CLUSTER", host]],
         "container": {"type": "MESOS", "volumes": [
@@ -21,9 +22,9 @@ pub fn database(host: &str, mark: &str) -> String {
 }
 
 /// Two nodes: the first has the only vote, and the second runs the database.
-fn two_nodes(mark: &str) -> Cluster {
-    let cluster = Cluster::form_of(hosts(2, 0), 1);
-    cluster.write(&[0], "POST", "/v2/apps", &database("master2", mark));
+fn two_nodes(marker: &str) -> Cluster {
+    let cluster = Cluster::form_with_hosts(hosts(2, 0), 1);
+    cluster.write(&[0], "POST", "/v2/apps", &database("master2", marker));
     cluster.lab.node(0).running("db", 1);
     cluster
 }

@@ -146,12 +146,12 @@ fn no_request_is_lost_while_everything_changes() {
         });
     }
     let mut failed = 0;
-    let mut during = |what: &str, cluster: &mut Cluster, change: &mut dyn FnMut(&mut Cluster)| {
+    let mut during = |phase: &str, cluster: &mut Cluster, change: &mut dyn FnMut(&mut Cluster)| {
         let clients = Clients::start(cluster, 5);
         change(cluster);
         // Requests right after the change count too.
         std::thread::sleep(Duration::from_secs(1));
-        failed += clients.stop(what);
+        failed += clients.stop(phase);
     };
     during("scaled", &mut cluster, &mut |cluster| {
         deploy(cluster, 7, "1");
@@ -175,12 +175,12 @@ fn no_request_is_lost_while_everything_changes() {
         cluster.lab.start([leader]);
     });
     // A different file counts as a different version of the binary.
-    let other = cluster.lab.node(0).root().join("bramble");
-    std::fs::copy(bramble(), &other).expect("it is copied");
+    let new_binary = cluster.lab.node(0).root().join("bramble");
+    std::fs::copy(bramble(), &new_binary).expect("it is copied");
     during("updated", &mut cluster, &mut |cluster| {
         for host in all.clone() {
             cluster.lab.kill(host);
-            cluster.lab.node_mut(host).set_program(&other);
+            cluster.lab.node_mut(host).set_program(&new_binary);
             cluster.lab.start([host]);
             cluster.wait_healthy();
         }

@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::consistency::assert_consistent;
 use bramble_tests::lab::can_set_up;
-use bramble_tests::{bramble, previous, say_skipped};
+use bramble_tests::{bramble, previous, report_skipped};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -22,7 +22,10 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         return;
     }
     let Some(previous) = previous() else {
-        return say_skipped("an upgrade", "git has no release to upgrade from (cross/previous.sh)");
+        return report_skipped(
+            "an upgrade",
+            "git has no release to upgrade from (cross/previous.sh)",
+        );
     };
     let mut cluster = Cluster::of(hosts(MASTERS, AGENTS), MASTERS);
     for host in cluster.lab.everyone() {

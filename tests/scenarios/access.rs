@@ -24,8 +24,8 @@ fn tasks_and_other_local_users_are_rejected() {
         "{response}"
     );
 
-    let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", APPS_URL];
-    let rejected = node.inside("setpriv").args(other).output().expect("setpriv runs");
+    let as_nobody = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", APPS_URL];
+    let rejected = node.inside("setpriv").args(as_nobody).output().expect("setpriv runs");
     let response = String::from_utf8_lossy(&rejected.stdout);
     assert!(response.contains("local user 65534") && response.contains("--open-api"), "{response}");
 }

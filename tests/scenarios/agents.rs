@@ -62,8 +62,8 @@ fn attributes_set_while_running_place_and_move_tasks() {
     let unknown = node.bramble(&["agents", "set", "nobody", "a=b"]);
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
     let path = format!("/v1/bramble/agents/{name}");
-    let bad = node.api("PATCH", &path, Some(r#"{"attributes":{"a b":"c"}}"#)).expect(422).json();
-    assert!(bad["message"].as_str().is_some_and(|m| m.contains("'a b'")), "{bad}");
+    let error = node.api("PATCH", &path, Some(r#"{"attributes":{"a b":"c"}}"#)).expect(422).json();
+    assert!(error["message"].as_str().is_some_and(|m| m.contains("'a b'")), "{error}");
     node.api("PATCH", &path, Some(r#"{"roles":"x"}"#)).expect(422);
     node.api("DELETE", "/v2/apps/racked", None).expect(200);
     eventually("no task", || node.tasks("racked").is_empty().then_some(()));
@@ -95,8 +95,8 @@ fn roles_set_while_running_are_matched() {
     assert!(table.contains("edge"), "{table}");
     assert_eq!(host(&node, "edge"), name.as_str());
     // Other apps cannot use the agent, and show the reason.
-    let other = r#"{"id":"other","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
-    node.api("POST", "/v2/apps", Some(other)).expect(201);
+    let other_app = r#"{"id":"other","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
+    node.api("POST", "/v2/apps", Some(other_app)).expect(201);
     eventually("the other's reason", || {
         let queue = node.get("/v2/queue?embed=lastUnusedOffers");
         let unused = queue["queue"][0]["lastUnusedOffers"][0].clone();

@@ -70,9 +70,10 @@ fn a_cluster_is_restored_from_a_backup() {
 
     let file = node.root().join("cluster.backup");
     let path = file.display().to_string();
-    let (right, wrong) = (node.root().join("right"), node.root().join("wrong"));
-    std::fs::write(&right, "correct horse\n").expect("writes");
-    std::fs::write(&wrong, "battery staple\n").expect("writes");
+    let (passphrase_file, wrong_passphrase_file) =
+        (node.root().join("right"), node.root().join("wrong"));
+    std::fs::write(&passphrase_file, "correct horse\n").expect("writes");
+    std::fs::write(&wrong_passphrase_file, "battery staple\n").expect("writes");
     refused(&node.bramble(&["backup", &path]), "--passphrase-file FILE");
     let nowhere = node.root().join("nowhere");
     let astray = nowhere.join("b").display().to_string();
@@ -81,8 +82,8 @@ fn a_cluster_is_restored_from_a_backup() {
     let url = ["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"];
     refused(&node.bramble(&url), "only served on the local socket");
     assert!(!file.exists());
-    let with = right.display().to_string();
-    let stdout = good(&node.bramble(&["backup", &path, "--passphrase-file", &with]));
+    let passphrase_path = passphrase_file.display().to_string();
+    let stdout = good(&node.bramble(&["backup", &path, "--passphrase-file", &passphrase_path]));
     assert!(stdout.contains(": cluster "), "{stdout}");
     assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
     let unencrypted = node.root().join("plain.backup");
@@ -92,30 +93,30 @@ fn a_cluster_is_restored_from_a_backup() {
     node.api("POST", "/v2/apps", Some(&app("later", "second", "sleep 1000"))).expect(201);
     node.running("later", 1);
 
-    let running = restore(&node, &file, &right, true);
+    let running = restore(&node, &file, &passphrase_file, true);
     refused(&running, "is not empty: it contains");
     good(&node.down());
     std::fs::rename(node.data_dir(), node.root().join("lost")).expect("moves");
-    refused(&restore(&node, &file, &right, false), "rerun with --yes");
-    refused(&restore(&node, &file, &wrong, true), "wrong passphrase");
-    let stdout = good(&restore(&node, &file, &right, true));
+    refused(&restore(&node, &file, &passphrase_file, false), "rerun with --yes");
+    refused(&restore(&node, &file, &wrong_passphrase_file, true), "wrong passphrase");
+    let stdout = good(&restore(&node, &file, &passphrase_file, true));
     assert!(stdout.contains("agents that can reconnect automatically: second"), "{stdout}");
     assert!(stdout.contains("if a master was removed (rm-node) after"), "{stdout}");
     assert!(stdout.contains("`bramble reset-identity --yes`"), "{stdout}");
     assert!(stdout.contains(&format!("(wipe them before they rejoin): {}", node.name)), "{stdout}");
-    refused(&restore(&node, &file, &right, true), "it contains identity, master");
+    refused(&restore(&node, &file, &passphrase_file, true), "it contains identity, master");
 
     node.up();
     assert_eq!(good(&node.bramble(&["token"])), token);
     node.until_connected("second", true);
     // The tasks on the agent were never touched; those of the lost machine start on this one.
     assert_eq!(ids(&node.running("there", 1)), remote_tasks);
-    let again = eventually(&format!("another task\n{}", node.log()), || {
+    let new_tasks = eventually(&format!("another task\n{}", node.log()), || {
         let tasks = node.tasks("here");
         let running = tasks.iter().any(|task| task["state"] == "TASK_RUNNING");
         (tasks.len() == 1 && running && ids(&tasks) != local_tasks).then(|| ids(&tasks))
     });
-    wrote(&node, &again[0], &digest);
+    wrote(&node, &new_tasks[0], &digest);
     node.api("GET", "/v2/apps/later", None).expect(404);
     node.api("POST", "/v2/apps", Some(&app("new", "second", cmd))).expect(201);
     wrote(&node, &ids(&node.running("new", 1))[0], &digest);
@@ -128,9 +129,9 @@ fn recover_is_rejected_when_it_does_not_apply() {
         return;
     }
     let mut node = Node::start();
-    let recover = |node: &Node, more: &[&str]| {
+    let recover = |node: &Node, extra_args: &[&str]| {
         let mut command = node.inside(&bramble().display().to_string());
-        command.arg("recover").args(more);
+        command.arg("recover").args(extra_args);
         command.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         command.output().expect("bramble recover runs")
     };
@@ -175,9 +176,9 @@ impl ExtraMaster {
             if self.process.try_wait().ok().flatten().is_some() {
                 // Restart it like a service manager: the cluster may still have been adding the
                 // previous master.
-                let mut again =
+                let mut command =
                     ExtraMaster::command(node, &root, &self.name, self.number, Some(token));
-                self.process = again.spawn().expect("a master starts");
+                self.process = command.spawn().expect("a master starts");
             }
             let has_token = get_json(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
             let has_app = get_json(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";

@@ -11,7 +11,7 @@ fn bad_requests_are_explained_and_change_nothing() {
         return;
     }
     let node = Node::start();
-    let long = format!(r#"{{"id":"{}","cmd":"sleep 1"}}"#, "a".repeat(10_000));
+    let long_id_app = format!(r#"{{"id":"{}","cmd":"sleep 1"}}"#, "a".repeat(10_000));
     let rows: [(&str, &str, Option<&str>, u16, &str); 12] = [
         ("POST", "/v2/apps", Some("{not json"), 400, "Invalid JSON"),
         ("POST", "/v2/apps", Some("[1"), 400, "Invalid JSON"),
@@ -26,7 +26,7 @@ fn bad_requests_are_explained_and_change_nothing() {
             422,
             "Object is not valid",
         ),
-        ("POST", "/v2/apps", Some(&long), 422, "/id"),
+        ("POST", "/v2/apps", Some(&long_id_app), 422, "/id"),
         (
             "PUT",
             "/v2/apps/none?partialUpdate=true",
@@ -181,19 +181,19 @@ fn a_port_or_directory_in_use_is_reported() {
     let stderr = String::from_utf8_lossy(&second.stderr).to_string();
     assert!(stderr.contains(&node.pid().to_string()) && stderr.contains("data"), "{stderr}");
     // Another data dir, the same port.
-    let other = node.root().join("other");
+    let other_dir = node.root().join("other");
     let mut command = node.inside(&bramble_tests::bramble().display().to_string());
     command
         .arg("up")
         .arg("--data-dir")
-        .arg(&other)
+        .arg(&other_dir)
         .arg("--run-dir")
         .arg(node.root().join("other-run"));
     let third = command.output().expect("it runs");
     assert!(!third.status.success());
     let stderr = String::from_utf8_lossy(&third.stderr).to_string();
     assert!(stderr.contains("8080"), "{stderr}");
-    assert!(!other.join("identity").exists(), "a refused start made keys");
+    assert!(!other_dir.join("identity").exists(), "a refused start made keys");
     node.get("/v2/info");
 }
 
@@ -223,22 +223,22 @@ fn a_full_disk_refuses_writes_and_recovers() {
     if !can_run_containers("full disk") {
         return;
     }
-    let small = tempfile::tempdir().expect("a directory");
+    let small_disk = tempfile::tempdir().expect("a directory");
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"])
-        .arg(small.path())
+        .arg(small_disk.path())
         .status()
         .expect("mount runs");
     assert!(mounted.success());
-    let mount = Unmount(small.path().to_path_buf());
-    let node = Node::builder().data_dir(&small.path().join("data")).start();
-    let filler = small.path().join("filler");
-    let written = Command::new("dd")
+    let mount = Unmount(small_disk.path().to_path_buf());
+    let node = Node::builder().data_dir(&small_disk.path().join("data")).start();
+    let filler = small_disk.path().join("filler");
+    let fill_status = Command::new("dd")
         .args(["if=/dev/zero", "bs=64k"])
         .arg(format!("of={}", filler.display()))
         .stderr(Stdio::null())
         .status();
-    assert!(!written.expect("dd runs").success(), "the disk should be full now");
+    assert!(!fill_status.expect("dd runs").success(), "the disk should be full now");
     let app = r#"{"id":"late","cmd":"sleep 1","cpus":0.1,"mem":16,"instances":0}"#;
     let response = node.api("POST", "/v2/apps", Some(app));
     assert_eq!(response.status, 503, "{response:?}");

@@ -21,26 +21,26 @@ fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
     if !can_run_containers("founding files of no use") {
         return;
     }
-    let home = Node::builder().prepare();
-    let (file, _) = new_cluster(home.root(), "home");
-    let (_, foreign) = new_cluster(home.root(), "work");
-    let good = std::fs::read_to_string(&file).expect("text");
+    let workspace = Node::builder().prepare();
+    let (file, _) = new_cluster(workspace.root(), "home");
+    let (_, foreign_token) = new_cluster(workspace.root(), "work");
+    let valid = std::fs::read_to_string(&file).expect("text");
     let write = |name: &str, text: &str| {
-        let path = home.root().join(name);
+        let path = workspace.root().join(name);
         std::fs::write(&path, text).expect("written");
         path
     };
-    let (missing, directory) = (home.root().join("missing"), home.root().to_path_buf());
-    let damaged = write("damaged", &good[..good.len() - 100]);
-    let newer = write("newer", &good.replace("version 1", "version 7"));
-    let other = write("other", "token = 1\n");
-    let token = ["--token", foreign.as_str()];
+    let (missing, directory) = (workspace.root().join("missing"), workspace.root().to_path_buf());
+    let damaged = write("damaged", &valid[..valid.len() - 100]);
+    let newer = write("newer", &valid.replace("version 1", "version 7"));
+    let unrelated_file = write("other", "token = 1\n");
+    let token = ["--token", foreign_token.as_str()];
     let cases: [(&str, &Path, &[&str], &[&str]); 7] = [
         ("up", &missing, &[], &["it is deleted after use", "--token", "cluster new"]),
         ("up", &directory, &[], &["failed to read bootstrap file"]),
         ("up", &damaged, &[], &["is corrupt", "copy it again"]),
         ("master", &newer, &[], &["version 7", "Upgrade bramble"]),
-        ("up", &other, &[], &["is not a bootstrap file", "copy it again"]),
+        ("up", &unrelated_file, &[], &["is not a bootstrap file", "copy it again"]),
         ("agent", &file, &[], &["an agent cannot bootstrap a cluster", "`bramble up`"]),
         ("up", &file, &token, &["the token does not match bootstrap file", "the token is enough"]),
     ];
@@ -58,7 +58,7 @@ fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
         let created = created.map(|name| node.data_dir().join(name).exists());
         assert_eq!(created, [false; 2], "{path:?} began something");
     }
-    assert_eq!(std::fs::read_to_string(&file).expect("text"), good, "and the good one is whole");
+    assert_eq!(std::fs::read_to_string(&file).expect("text"), valid, "and the good one is whole");
 }
 
 #[test]
@@ -67,31 +67,32 @@ fn a_cluster_member_ignores_bootstrap_files() {
         return;
     }
     let mut node = Node::start();
-    let (file, foreign) = new_cluster(node.root(), "other");
-    let of = |node: &Node| node.get("/v1/bramble/status")["cluster"].clone();
-    let cluster_id = of(&node);
+    let (file, foreign_token) = new_cluster(node.root(), "other");
+    let cluster_of = |node: &Node| node.get("/v1/bramble/status")["cluster"].clone();
+    let cluster_id = cluster_of(&node);
     node.stop(nix::sys::signal::Signal::SIGTERM);
     for path in [file.clone(), node.root().join("nowhere")] {
         node.spawn_with(&["--founding", &path.display().to_string()]);
         bramble_tests::eventually("the node", || {
             (node.try_api("GET", "/v2/leader", None)?.status == 200).then_some(())
         });
-        assert_eq!(of(&node), cluster_id);
+        assert_eq!(cluster_of(&node), cluster_id);
         node.stop(nix::sys::signal::Signal::SIGTERM);
     }
     assert!(file.exists() && node.log().contains("belongs to another cluster"), "{}", node.log());
 
     // A foreign token only shows that it names another CA, and the cluster's own CA may have been
     // replaced.
-    node.spawn_with(&["--token", &foreign]);
+    node.spawn_with(&["--token", &foreign_token]);
     bramble_tests::eventually("the node", || {
         (node.try_api("GET", "/v2/leader", None)?.status == 200).then_some(())
     });
-    assert_eq!(of(&node), cluster_id);
+    assert_eq!(cluster_of(&node), cluster_id);
     let log = node.log();
     let warned = log.lines().find(|line| line.contains("has NOT joined")).unwrap_or_default();
     let cluster_id = cluster_id.as_str().expect("an id");
-    for fragment in ["WARN", cluster_id, &foreign[10..22], "bramble reset-identity", "omit --token"]
+    for fragment in
+        ["WARN", cluster_id, &foreign_token[10..22], "bramble reset-identity", "omit --token"]
     {
         assert!(warned.contains(fragment), "{fragment:?} is missing: {log}");
     }

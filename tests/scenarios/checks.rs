@@ -30,7 +30,7 @@ impl TlsServer {
         let state = Arc::new(Mutex::new(ServerState::default()));
         let server = TlsServer(state.clone());
         server.set_response("HTTP/1.1 200 OK\r\n\r\n");
-        let listener = listen_inside(node);
+        let listener = listen_in_netns(node);
         let config = self_signed();
         // The thread ends with the test's process.
         std::thread::spawn(move || {
@@ -53,7 +53,7 @@ impl TlsServer {
 }
 
 /// A socket stays in the network in which it was made; so a thread enters that network to make it.
-fn listen_inside(node: &Node) -> TcpListener {
+fn listen_in_netns(node: &Node) -> TcpListener {
     let network = File::open(format!("/proc/{}/ns/net", node.network_pid())).expect("a namespace");
     let thread = std::thread::spawn(move || {
         setns(network, CloneFlags::CLONE_NEWNET).expect("root may enter it");
@@ -116,11 +116,11 @@ fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
     let app = json!({ "id": "secure", "cmd": "sleep 10000", "cpus": 0.1, "mem": 16,
         "healthChecks": [check("HTTPS", "/up"), check("MESOS_HTTPS", "/alive")] });
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    let both = |alive: bool| {
+    let both_checks_are = |alive: bool| {
         let observed = results(&node, "secure");
         (observed.len() == 2 && observed.iter().all(|r| r["alive"] == alive)).then_some(observed)
     };
-    eventually("both checks to succeed", || both(true));
+    eventually("both checks to succeed", || both_checks_are(true));
     let requests = server.take_requests();
     assert!(
         ["/up", "/alive"].iter().all(|path| requests.iter().any(|a| a == path)),
@@ -135,10 +135,10 @@ fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
         (requests.len() >= 6).then_some(())
     });
     assert!(!requests.iter().any(|path| path == "/elsewhere"), "{requests:?}");
-    assert!(both(true).is_some(), "a redirect is a success");
+    assert!(both_checks_are(true).is_some(), "a redirect is a success");
 
     server.set_response("HTTP/1.1 500 Oops\r\n\r\n");
-    let failed = eventually("both checks to fail", || both(false));
+    let failed = eventually("both checks to fail", || both_checks_are(false));
     for result in failed {
         let cause = result["lastFailureCause"].as_str().unwrap_or_default();
         assert!(cause.contains("500"), "{result}");
@@ -170,10 +170,10 @@ fn probes(node: &Node, task: &Value) -> PathBuf {
     sandboxes.join(task["id"].as_str().expect("an id")).join("probes")
 }
 
-fn wait_for_probes(file: &Path, more: usize) {
+fn wait_for_probes(file: &Path, additional: usize) {
     let count = || std::fs::read_to_string(file).unwrap_or_default().lines().count();
     let initial = count();
-    eventually("the check to go on", || (count() >= initial + more).then_some(()));
+    eventually("the check to go on", || (count() >= initial + additional).then_some(()));
 }
 
 #[test]
@@ -213,8 +213,8 @@ fn a_master_that_hangs_or_dies_fails_no_check() {
     node.up();
     let after = eventually("the task as it was", || healthy(&node));
     assert!(after.iter().all(|r| r["lastFailure"].is_null()), "{after:?}");
-    let same = node.running("checked", 1).remove(0);
-    assert_eq!((&same["id"], &same["startedAt"]), (&task["id"], &task["startedAt"]));
+    let current = node.running("checked", 1).remove(0);
+    assert_eq!((&current["id"], &current["startedAt"]), (&task["id"], &task["startedAt"]));
 
     node.api("DELETE", "/v2/apps/checked", None).expect(200);
     eventually("no task", || node.tasks("checked").is_empty().then_some(()));

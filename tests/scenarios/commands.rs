@@ -81,29 +81,30 @@ fn exec_and_its_command_exit_together() {
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     // An input that stays open, as of a terminal, does not delay the end.
-    let mut open = node.command(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
-    let mut open = open.stdin(Stdio::piped()).spawn().expect("starts");
-    let exit = eventually("the end of exec -t", || open.try_wait().ok().flatten());
+    let mut open_stdin = node.command(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
+    let mut open_stdin = open_stdin.stdin(Stdio::piped()).spawn().expect("starts");
+    let exit = eventually("the end of exec -t", || open_stdin.try_wait().ok().flatten());
     assert_eq!(exit.code(), Some(7));
     // If the command does not read its input, its output and exit code still arrive.
-    let mut unread = node.command(&["exec", "/shop/web", "--", "sh", "-c", "echo out; exit 5"]);
+    let mut unread_stdin =
+        node.command(&["exec", "/shop/web", "--", "sh", "-c", "echo out; exit 5"]);
     let input = node.root().join("unread");
     std::fs::write(&input, vec![b'x'; 16 << 20]).expect("written");
     for _ in 0..5 {
-        let output = unread.stdin(std::fs::File::open(&input).expect("opens")).output();
+        let output = unread_stdin.stdin(std::fs::File::open(&input).expect("opens")).output();
         let output = output.expect("it runs");
         assert_eq!((out(&output).as_str(), output.status.code()), ("out\n", Some(5)), "{output:?}");
     }
     // A command without output ends together with its client.
-    let mut silent = node.command(&["exec", "/shop/web", "--", "sleep", "54321"]);
-    let mut silent = silent.stdin(Stdio::null()).spawn().expect("starts");
+    let mut sleeper = node.command(&["exec", "/shop/web", "--", "sleep", "54321"]);
+    let mut sleeper = sleeper.stdin(Stdio::null()).spawn().expect("starts");
     let is_running = || {
         let all = ["exec", "/shop/web", "--", "sh", "-c", "cat /proc/[0-9]*/cmdline"];
         out(&node.bramble(&all)).contains("54321")
     };
     eventually("the silent command", || is_running().then_some(()));
-    silent.kill().expect("killed");
-    silent.wait().expect("ended");
+    sleeper.kill().expect("killed");
+    sleeper.wait().expect("ended");
     eventually("the silent command's end", || (!is_running()).then_some(()));
 }
 
@@ -154,8 +155,9 @@ fn versions_images_and_groups_are_distinguished() {
     assert!(run(&["images", "rm", "web:1"]).contains("removed"));
 
     // The log of a finished task is still available.
-    let once = r#"{"id":"once","cmd":"echo result 42","cpus":0.1,"mem":16,"backoffSeconds":300}"#;
-    node.api("POST", "/v2/apps", Some(once)).expect(201);
+    let one_shot_app =
+        r#"{"id":"once","cmd":"echo result 42","cpus":0.1,"mem":16,"backoffSeconds":300}"#;
+    node.api("POST", "/v2/apps", Some(one_shot_app)).expect(201);
     eventually("the log of a task that ended well", || {
         let output = node.bramble(&["logs", "--stdout", "once"]);
         String::from_utf8_lossy(&output.stdout).contains("result 42").then_some(())

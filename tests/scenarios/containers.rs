@@ -5,18 +5,18 @@ use bramble_tests::{Node, alive, can_run_containers, cgroup_processes, eventuall
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-fn app(id: &str, cmd: &str, more: Value) -> String {
+fn app(id: &str, cmd: &str, overrides: Value) -> String {
     let mut app = json!({"id": id, "cmd": cmd, "cpus": 0.1, "mem": 32, "instances": 1,
         "backoffSeconds": 3600});
-    for (key, value) in more.as_object().expect("an object") {
+    for (key, value) in overrides.as_object().expect("an object") {
         app[key] = value.clone();
     }
     app.to_string()
 }
 
 /// Deploy an app whose task fails, and return its last failure.
-fn failure(node: &Node, id: &str, cmd: &str, more: Value) -> Value {
-    node.api("POST", "/v2/apps", Some(&app(id, cmd, more))).expect(201);
+fn failure(node: &Node, id: &str, cmd: &str, overrides: Value) -> Value {
+    node.api("POST", "/v2/apps", Some(&app(id, cmd, overrides))).expect(201);
     eventually(&format!("the failure of {id}\n{}", node.log()), || {
         node.get(&format!("/v2/apps/{id}"))["app"].get("lastTaskFailure").cloned()
     })
@@ -53,9 +53,9 @@ fn processes_are_limited() {
     let node = Node::start();
     // Each process is a copy of the shell that waits for a line: emulated machines start programs
     // slowly.
-    let many =
+    let fork_script =
         "mkfifo f; exec 3<>f; i=0; while [ $i -lt 9000 ]; do read x <&3 & i=$((i+1)); done; wait";
-    node.api("POST", "/v2/apps", Some(&app("many", many, json!({"mem": 512, "cpus": 2}))))
+    node.api("POST", "/v2/apps", Some(&app("many", fork_script, json!({"mem": 512, "cpus": 2}))))
         .expect(201);
     // Either the shell ends because it cannot fork, or it stays at the limit, but never above it.
     let failure = eventually("the end of the shell that forks", || {
@@ -128,8 +128,8 @@ fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
     }
     let node = Node::start();
     let heed = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
-    let more = json!({"taskKillGracePeriodSeconds": 300});
-    node.api("POST", "/v2/apps", Some(&app("heeds", heed, more))).expect(201);
+    let overrides = json!({"taskKillGracePeriodSeconds": 300});
+    node.api("POST", "/v2/apps", Some(&app("heeds", heed, overrides))).expect(201);
     let task = node.running("heeds", 1).remove(0)["id"].as_str().expect("id").to_string();
     eventually("the trap is set", || {
         let output = node.bramble(&["logs", &task]);
@@ -151,8 +151,8 @@ fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
     }
     let node = Node::start();
     let ignore = "trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done";
-    let more = json!({"taskKillGracePeriodSeconds": 2});
-    node.api("POST", "/v2/apps", Some(&app("stubborn", ignore, more))).expect(201);
+    let overrides = json!({"taskKillGracePeriodSeconds": 2});
+    node.api("POST", "/v2/apps", Some(&app("stubborn", ignore, overrides))).expect(201);
     node.running("stubborn", 1);
     eventually("the trap is set", || {
         let output = node.bramble(&["logs", "stubborn"]);
@@ -238,8 +238,8 @@ fn environment_ports_and_user_are_set() {
     }
     let node = Node::start();
     let show = "id -u; echo $FOO; echo $PORT0 $PORTS $MARATHON_APP_ID; pwd; sleep 1000";
-    let more = json!({"user": "nobody", "env": {"FOO": "bar"}, "portDefinitions": [{"port": 0, "name": "a"}, {"port": 0, "name": "b"}]});
-    node.api("POST", "/v2/apps", Some(&app("env", show, more))).expect(201);
+    let overrides = json!({"user": "nobody", "env": {"FOO": "bar"}, "portDefinitions": [{"port": 0, "name": "a"}, {"port": 0, "name": "b"}]});
+    node.api("POST", "/v2/apps", Some(&app("env", show, overrides))).expect(201);
     let task = node.running("env", 1).remove(0);
     let ports: Vec<u64> =
         task["ports"].as_array().expect("ports").iter().filter_map(Value::as_u64).collect();

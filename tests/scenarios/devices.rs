@@ -92,16 +92,16 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     plug(&remote_sysfs);
     let task = running_on(&node, "zigbee", "second");
     let id = task["id"].as_str().expect("an id").to_string();
-    let listed = good(&node, &["agents", "devices", "second"]);
-    let row = listed.lines().nth(1).unwrap_or_default();
+    let device_table = good(&node, &["agents", "devices", "second"]);
+    let row = device_table.lines().nth(1).unwrap_or_default();
     for part in ["second", "usb:10c4:ea60", "serial:AB01", &id] {
-        assert!(row.contains(part), "{part} in {listed}");
+        assert!(row.contains(part), "{part} in {device_table}");
     }
 
     // Another name for the same stick, which is already in use.
-    let other = json!({"id": "other", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
+    let other_app = json!({"id": "other", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
         "labels": {"BRAMBLE_DEVICES": "serial:AB01"}});
-    node.api("POST", "/v2/apps", Some(&other.to_string())).expect(201);
+    node.api("POST", "/v2/apps", Some(&other_app.to_string())).expect(201);
     why(&node, "other", "second: device serial:AB01 is in use by another task");
     node.api("DELETE", "/v2/apps/other", None).expect(200);
     // A container has only the devices that its label names.
@@ -111,8 +111,8 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     unplug(&remote_sysfs);
     why(&node, "zigbee", "device usb:10c4:ea60 not found");
     plug(&local_sysfs);
-    let moved = running_on(&node, "zigbee", &node.name);
-    assert_ne!(moved["id"], id.as_str());
+    let moved_task = running_on(&node, "zigbee", &node.name);
+    assert_ne!(moved_task["id"], id.as_str());
     let log = fs::read_to_string(node.root().join("second/log")).unwrap_or_default();
     assert!(log.contains("device usb:10c4:ea60: no longer connected to this node"), "{log}");
 
@@ -121,7 +121,7 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     let mut node = node;
     node.stop(nix::sys::signal::Signal::SIGKILL);
     node.up();
-    assert_eq!(running_on(&node, "zigbee", &node.name)["id"], moved["id"]);
+    assert_eq!(running_on(&node, "zigbee", &node.name)["id"], moved_task["id"]);
     node.stop(nix::sys::signal::Signal::SIGKILL);
     unplug(&local_sysfs);
     node.up();
@@ -186,8 +186,8 @@ fn nodes_report_hardware_health() {
 #[test]
 fn a_label_that_cannot_be_read_is_refused() {
     let node = Node::start();
-    let bad = json!({"id": "bad", "cmd": "true", "labels": {"BRAMBLE_DEVICES": "usb:xyz"}});
-    let response = node.api("POST", "/v2/apps", Some(&bad.to_string())).expect(422);
+    let invalid_app = json!({"id": "bad", "cmd": "true", "labels": {"BRAMBLE_DEVICES": "usb:xyz"}});
+    let response = node.api("POST", "/v2/apps", Some(&invalid_app.to_string())).expect(422);
     let body = response.json().to_string();
     assert!(body.contains("/labels/BRAMBLE_DEVICES") && body.contains("10c4:ea60"), "{body}");
 }

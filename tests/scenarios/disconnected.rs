@@ -41,12 +41,12 @@ fn processes(agent: &JoinedAgent, task: &str) -> Vec<i32> {
 
 /// Executors of an agent: their command line names a directory below its run dir.
 fn executors(agent: &JoinedAgent) -> Vec<i32> {
-    let below = agent.run_dir.display().to_string();
-    let ours = |pid: &i32| {
+    let run_dir = agent.run_dir.display().to_string();
+    let belongs_to_agent = |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        String::from_utf8_lossy(&line).contains(&below)
+        String::from_utf8_lossy(&line).contains(&run_dir)
     };
-    children_named("executor").into_iter().filter(ours).collect()
+    children_named("executor").into_iter().filter(belongs_to_agent).collect()
 }
 
 fn kill_all(pids: &[i32]) {
@@ -65,9 +65,9 @@ fn log(first: &Node, agent: &JoinedAgent) -> String {
 fn runs_again(first: &Node, agent: &JoinedAgent, task: &str, before: &[i32]) -> Vec<i32> {
     eventually(&format!("{task} runs again\n{}", log(first, agent)), || {
         let agent_log = log(first, agent);
-        let mut of_task =
+        let mut task_lines =
             agent_log.lines().filter(|line| line.contains(task) && line.contains("state="));
-        of_task.next_back().filter(|line| line.contains("TASK_RUNNING"))?;
+        task_lines.next_back().filter(|line| line.contains("TASK_RUNNING"))?;
         let now = processes(agent, task);
         (!now.is_empty() && now.iter().all(|pid| !before.contains(pid))).then_some(now)
     })
@@ -122,8 +122,8 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     let mut first = Node::start();
     let mut remote = join(&first, "far");
     let task = deploy(&first, "lonely", json!({}));
-    let single = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
-    assert!(!processes(&remote, &single).is_empty());
+    let singleton = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
+    assert!(!processes(&remote, &singleton).is_empty());
     let stopped = deploy(&first, "stopped", json!({}));
     first.api("DELETE", "/v2/apps/stopped", None).expect(200);
     eventually("its end", || processes(&remote, &stopped).is_empty().then_some(()));
@@ -133,8 +133,8 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     let before = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
     kill_all(&before);
     eventually("the end of everything", || {
-        let left = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
-        left.is_empty().then_some(())
+        let remaining = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
+        remaining.is_empty().then_some(())
     });
     std::fs::remove_dir_all(&remote.run_dir).expect("the run dir can be removed");
     let start = Instant::now();
@@ -142,14 +142,16 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     let pids = runs_again(&first, &remote, &task, &before);
     eprintln!("cold boot to running: {:?}", start.elapsed());
     // A task that must not run twice waits for a master, and a task that had ended stays so.
-    assert!(processes(&remote, &single).is_empty() && processes(&remote, &stopped).is_empty());
+    assert!(processes(&remote, &singleton).is_empty() && processes(&remote, &stopped).is_empty());
     assert_tasks_survive_reconnect(&mut first, &remote, "lonely", &task, &pids);
-    let again = eventually("the singleton as a new task", || {
+    let replacement = eventually("the singleton as a new task", || {
         let tasks = first.tasks("single");
-        let runs = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
-        runs.then(|| task_id(&tasks)).filter(|id| *id != single)
+        let is_running = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
+        is_running.then(|| task_id(&tasks)).filter(|id| *id != singleton)
     });
-    assert!(!processes(&remote, &again).is_empty() && processes(&remote, &single).is_empty());
+    assert!(
+        !processes(&remote, &replacement).is_empty() && processes(&remote, &singleton).is_empty()
+    );
 }
 
 #[test]
@@ -160,21 +162,21 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     let mut first = Node::start();
     let remote = join(&first, "far");
     let retained = deploy(&first, "kept", json!({"BRAMBLE_ON_PARTITION": "keep"}));
-    let stops = deploy(&first, "stops", json!({"BRAMBLE_ON_PARTITION": "stop:1s"}));
-    let single = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
+    let stopping = deploy(&first, "stops", json!({"BRAMBLE_ON_PARTITION": "stop:1s"}));
+    let singleton = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
     let pids = processes(&remote, &retained);
     // Leases are renewed: with a master, all tasks run for longer than one lease.
-    let all = [&retained, &stops, &single];
+    let all = [&retained, &stopping, &singleton];
     throughout(LONGER_THAN_A_LEASE, &format!("all run\n{}", log(&first, &remote)), || {
         all.iter().all(|task| !processes(&remote, task).is_empty())
     });
     first.stop(Signal::SIGKILL);
     eventually("the end of what does not run cut off", || {
-        (processes(&remote, &stops).is_empty() && processes(&remote, &single).is_empty())
+        (processes(&remote, &stopping).is_empty() && processes(&remote, &singleton).is_empty())
             .then_some(())
     });
     assert_tasks_survive_reconnect(&mut first, &remote, "kept", &retained, &pids);
-    for (id, before) in [("stops", &stops), ("single", &single)] {
+    for (id, before) in [("stops", &stopping), ("single", &singleton)] {
         let tasks = first.running(id, 1);
         assert_ne!(task_id(&tasks), *before, "{id}");
         let failure = &first.get(&format!("/v2/apps/{id}"))["app"]["lastTaskFailure"];
@@ -190,26 +192,26 @@ fn a_singleton_never_runs_twice_though_its_agent_is_frozen() {
     }
     let first = Node::builder().arg("--agent-timeout").arg("1s").start();
     let agents = [join(&first, "far"), join(&first, "near")];
-    let single = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
-    let [frozen, other] = match processes(&agents[0], &single).is_empty() {
+    let singleton = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
+    let [frozen, other] = match processes(&agents[0], &singleton).is_empty() {
         false => [&agents[0], &agents[1]],
         true => [&agents[1], &agents[0]],
     };
-    assert!(!processes(frozen, &single).is_empty());
+    assert!(!processes(frozen, &singleton).is_empty());
     frozen.signal(Signal::SIGSTOP);
     eventually(&format!("a replacement\n{}", first.log()), || {
-        let old = !processes(frozen, &single).is_empty();
+        let old = !processes(frozen, &singleton).is_empty();
         let new = cgroup_processes(&other.cgroup_parent);
         assert!(!old || new.is_empty(), "both run");
         (!new.is_empty()).then_some(())
     });
-    let again = task_id(&first.running("single", 1));
-    assert_ne!(again, single);
+    let replacement = task_id(&first.running("single", 1));
+    assert_ne!(replacement, singleton);
     frozen.signal(Signal::SIGCONT);
     first.until_connected(&frozen.name, true);
     eventually("nothing left on the one that was frozen", || {
         cgroup_processes(&frozen.cgroup_parent).is_empty().then_some(())
     });
-    assert_eq!(task_id(&first.running("single", 1)), again);
-    assert!(!processes(other, &again).is_empty());
+    assert_eq!(task_id(&first.running("single", 1)), replacement);
+    assert!(!processes(other, &replacement).is_empty());
 }

@@ -75,12 +75,12 @@ fn apps_are_found_by_their_names() {
             "container": { "type": "DOCKER", "docker": { "image": "bramble-test/names:1", "network": "BRIDGE" } },
         }),
     );
-    let found = |name: &str, server: &str| has_address(&query(&node, "a", name, server));
+    let resolves = |name: &str, server: &str| has_address(&query(&node, "a", name, server));
     eventually("the name of an app", || {
-        found("web-prod.marathon.mesos", "127.0.0.1").then_some(())
+        resolves("web-prod.marathon.mesos", "127.0.0.1").then_some(())
     });
     // Other hosts query the node's LAN address.
-    assert!(found("leader.mesos", ADDRESS) && !found("other.marathon.mesos", ADDRESS));
+    assert!(resolves("leader.mesos", ADDRESS) && !resolves("other.marathon.mesos", ADDRESS));
     let port = node.get("/v2/apps/prod/web/tasks")["tasks"][0]["ports"][0].to_string();
     let services = query(&node, "srv", "_http._web-prod._tcp.marathon.mesos", ADDRESS);
     assert!(services.contains(&port), "{services}");
@@ -88,7 +88,7 @@ fn apps_are_found_by_their_names() {
     // A container queries its own node, whose DNS server keeps running while bramble is down.
     let client =
         node.get("/v2/apps/client/tasks")["tasks"][0]["id"].as_str().expect("an id").to_string();
-    let inside = |node: &Node| {
+    let resolves_in_container = |node: &Node| {
         let output = node.bramble(&[
             "exec",
             &client,
@@ -102,32 +102,32 @@ fn apps_are_found_by_their_names() {
             false
         }
     };
-    assert!(inside(&node), "the container does not know the name");
+    assert!(resolves_in_container(&node), "the container does not know the name");
     let before = gateways(&node);
     assert_eq!(before.len(), 1, "{before:?}");
     node.stop(Signal::SIGKILL);
     assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
     node.up();
     assert_eq!(gateways(&node), before, "the gateway was taken over");
-    eventually("the container's name server", || inside(&node).then_some(()));
+    eventually("the container's name server", || resolves_in_container(&node).then_some(()));
 
     // A different binary starts its own gateway, which inherits the sockets, so no query is lost.
     node.stop(Signal::SIGTERM);
-    let other = node.root().join("bramble");
-    std::fs::copy(bramble(), &other).expect("it is copied");
-    node.set_program(&other);
+    let new_binary = node.root().join("bramble");
+    std::fs::copy(bramble(), &new_binary).expect("it is copied");
+    node.set_program(&new_binary);
     node.spawn();
     eventually("another gateway", || (gateways(&node) != before).then_some(()));
     let started = std::time::Instant::now();
     assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
     assert!(started.elapsed() < RETRY_DELAY, "a question was lost: {:?}", started.elapsed());
-    eventually("the container's name server", || inside(&node).then_some(()));
+    eventually("the container's name server", || resolves_in_container(&node).then_some(()));
 
     // A killed gateway is replaced.
     let second = eventually("one gateway", || gateways(&node).try_into().ok());
     let [second]: [i32; 1] = second;
     kill(Pid::from_raw(second), Signal::SIGKILL).expect("it ran");
-    eventually("a third gateway", || inside(&node).then_some(()));
+    eventually("a third gateway", || resolves_in_container(&node).then_some(()));
 
     // An app that requests the DNS port gets it.
     run(
@@ -144,7 +144,7 @@ fn apps_are_found_by_their_names() {
             .then_some(())
     });
     node.api("DELETE", "/v2/apps/dns", None).expect(200);
-    eventually("the names", || inside(&node).then_some(()));
+    eventually("the names", || resolves_in_container(&node).then_some(()));
     assert!(node.down().status.success());
     assert_eq!(gateways(&node), [0; 0], "nothing is left");
 }

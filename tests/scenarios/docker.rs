@@ -42,7 +42,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
     let run = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
     let stdout = succeed(node.command(&run));
     assert!(stdout.contains("/one is running on"), "{stdout}");
-    let again = node.bramble(&run);
-    let stdout = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert!(!again.status.success() && stdout.contains("--name"), "{stdout}");
+    let second_run = node.bramble(&run);
+    let stdout = String::from_utf8_lossy(&second_run.stderr).into_owned();
+    assert!(!second_run.status.success() && stdout.contains("--name"), "{stdout}");
 }

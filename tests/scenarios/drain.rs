@@ -36,10 +36,10 @@ fn draining_migrates_tasks_without_losing_capacity() {
         "upgradeStrategy":{"minimumHealthCapacity":1,"maximumOverCapacity":0.25}}"#;
     node.api("POST", "/v2/apps", Some(web)).expect(201);
     node.api("POST", "/v2/pods", Some(POD)).expect(201);
-    let only = r#"{"id":"only","cmd":"sleep 100000","cpus":0.1,"mem":16,
+    let singleton_app = r#"{"id":"only","cmd":"sleep 100000","cpus":0.1,"mem":16,
         "labels":{"MARATHON_SINGLE_INSTANCE_APP":"true"},
         "upgradeStrategy":{"minimumHealthCapacity":0,"maximumOverCapacity":0}}"#;
-    node.api("POST", "/v2/apps", Some(only)).expect(201);
+    node.api("POST", "/v2/apps", Some(singleton_app)).expect(201);
     let tasks = node.running("web", 4);
     assert_eq!((on(&tasks, &name), on(&tasks, "second")), (2, 2));
     let from = node.running("only", 1)[0]["host"].as_str().expect("a host").to_string();
@@ -49,9 +49,9 @@ fn draining_migrates_tasks_without_losing_capacity() {
     let mut waiting = waiting.stdout(Stdio::piped()).spawn().expect("drain starts");
     let (mut min_running, mut max_total) = (usize::MAX, 0);
     let exit = eventually(&format!("the end of drain\n{}", node.log()), || {
-        let (tasks, only) = (node.tasks("web"), node.tasks("only"));
+        let (tasks, singleton_app) = (node.tasks("web"), node.tasks("only"));
         (min_running, max_total) = (min_running.min(running(&tasks)), max_total.max(tasks.len()));
-        assert!(only.len() <= 1, "never two: {only:?}");
+        assert!(singleton_app.len() <= 1, "never two: {singleton_app:?}");
         waiting.try_wait().expect("it is ours")
     });
     assert!(exit.success(), "{exit}");

@@ -74,11 +74,11 @@ fn shorts(events: &[Value]) -> Vec<String> {
 
 /// The events of one instance, in order.
 fn of_instance(events: &[Value], instance: &str) -> Vec<String> {
-    let about = |event: &&Value| {
+    let concerns_instance = |event: &&Value| {
         event["instanceId"] == instance
             || event["taskId"].as_str().is_some_and(|task| task.starts_with(instance))
     };
-    events.iter().filter(about).map(short).collect()
+    events.iter().filter(concerns_instance).map(short).collect()
 }
 
 fn scheduled(events: &[Value]) -> String {
@@ -111,19 +111,19 @@ fn lifecycle_events_arrive_in_order() {
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":1}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let created = listener.deployment();
-    let mut want = vec![
+    let mut expected = vec![
         "api_post",
         "group_change_success",
         "deployment_info StartApplication",
         "deployment_step_success StartApplication",
         "deployment_info ScaleApplication",
     ];
-    want.extend(LIFE);
-    want.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
-    assert_eq!(without_starting(shorts(&created)), want);
+    expected.extend(LIFE);
+    expected.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
+    assert_eq!(without_starting(shorts(&created)), expected);
     let task = node.running("web", 1).remove(0);
     let running = created.iter().find(|e| e["taskStatus"] == "TASK_RUNNING").expect("it runs");
-    for (field, of_task) in [
+    for (field, task_field) in [
         ("taskId", "id"),
         ("slaveId", "slaveId"),
         ("host", "host"),
@@ -132,16 +132,16 @@ fn lifecycle_events_arrive_in_order() {
         ("version", "version"),
         ("ipAddresses", "ipAddresses"),
     ] {
-        assert_eq!(running[field], task[of_task], "{field}");
+        assert_eq!(running[field], task[task_field], "{field}");
     }
     assert_eq!(running["ports"].as_array().map(Vec::len), Some(1));
 
     node.api("PUT", "/v2/apps/web", Some(r#"{"instances":2}"#)).expect(200);
     let scaled = listener.deployment();
-    let mut want = vec!["api_post", "group_change_success", "deployment_info ScaleApplication"];
-    want.extend(LIFE);
-    want.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
-    assert_eq!(without_starting(shorts(&scaled)), want);
+    let mut expected = vec!["api_post", "group_change_success", "deployment_info ScaleApplication"];
+    expected.extend(LIFE);
+    expected.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
+    assert_eq!(without_starting(shorts(&scaled)), expected);
 
     // The events of a killed task and of its replacement are mixed, but each in the right order.
     let victim = task["id"].as_str().expect("id");
@@ -160,7 +160,7 @@ fn lifecycle_events_arrive_in_order() {
     node.running("web", 2);
     node.api("DELETE", "/v2/apps/web", None).expect(200);
     let removed = listener.deployment();
-    let want = [
+    let expected = [
         "group_change_success",
         "deployment_info StopApplication",
         DEATH[0],
@@ -171,7 +171,7 @@ fn lifecycle_events_arrive_in_order() {
         "deployment_step_success StopApplication",
         "deployment_success",
     ];
-    assert_eq!(shorts(&removed), want);
+    assert_eq!(shorts(&removed), expected);
 }
 
 #[test]

@@ -84,7 +84,10 @@ fn failing_tasks_are_delayed_longer_and_longer() {
     let item = eventually("a long delay in the queue", || {
         let queue = node.get("/v2/queue");
         let item = queue["queue"].as_array()?.first()?.clone();
-        item["delay"]["timeLeftSeconds"].as_u64().filter(|left| *left > 50).map(|_| item)
+        item["delay"]["timeLeftSeconds"]
+            .as_u64()
+            .filter(|seconds_left| *seconds_left > 50)
+            .map(|_| item)
     });
     assert_eq!(item["delay"]["overdue"], false);
     assert_eq!(item["count"], 1);

@@ -95,9 +95,9 @@ fn a_rejected_ruleset_is_an_alert() {
     );
     assert!(succeed(node.command(&["status"])).contains("container networking is degraded"));
 
-    let checked = node.command(&["check-kernel"]).env("PATH", path).output().expect("it runs");
-    assert_eq!(checked.status.code(), Some(1));
-    assert!(text(&checked.stdout).contains("FAILED  nftables rules"), "{checked:?}");
+    let output = node.command(&["check-kernel"]).env("PATH", path).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stdout).contains("FAILED  nftables rules"), "{output:?}");
 }
 
 #[test]
@@ -110,11 +110,11 @@ fn executors_are_recognizable_in_process_lists() {
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     node.running("idle", 1);
     let executors = bramble_tests::children_named("executor");
-    let ours = |pid: &i32| {
+    let belongs_to_node = |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         text(&line).contains(&*node.run_dir().to_string_lossy())
     };
-    let pid = executors.into_iter().find(ours).expect("the task has an executor");
+    let pid = executors.into_iter().find(belongs_to_node).expect("the task has an executor");
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("it runs");
     assert_eq!(name.trim(), "bramble-exec");
 }

@@ -20,9 +20,9 @@ fn a_loaded_web_server_responds_on_its_host_port() {
     }
     let node = Node::start();
     node.load(&web());
-    let listed = node.bramble(&["images"]);
-    let listed = String::from_utf8_lossy(&listed.stdout).to_string();
-    assert!(listed.contains("bramble-test/web:1"), "{listed}");
+    let listing = node.bramble(&["images"]);
+    let listing = String::from_utf8_lossy(&listing.stdout).to_string();
+    assert!(listing.contains("bramble-test/web:1"), "{listing}");
     let app = json!({"id": "web", "cpus": 0.1, "mem": 16, "instances": 2, "container": {
         "type": "DOCKER", "docker": {"image": "bramble-test/web:1", "network": "BRIDGE",
         "portMappings": [{"containerPort": 80, "hostPort": 0, "protocol": "tcp"}]}}});
@@ -140,10 +140,10 @@ fn an_images_own_health_check_is_shown() {
         "container": {"type": "DOCKER", "docker": {"image": "checked:1"}}});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let task = node.running("checked", 1).remove(0)["id"].clone();
-    let alive = |want: bool| {
-        eventually(&format!("alive: {want}"), || {
+    let alive = |expected: bool| {
+        eventually(&format!("alive: {expected}"), || {
             let reported = node.tasks("checked")[0]["healthCheckResults"][0]["alive"].clone();
-            (reported == want).then_some(())
+            (reported == expected).then_some(())
         });
     };
     alive(true);
@@ -162,9 +162,9 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     let bytes = std::fs::read(&archive).expect("the archive was written");
     let count = || walk(&node.data_dir().join("images"));
     // The API answers before the agent has opened its image store.
-    let before = eventually("the image store", || Some(count()).filter(|found| !found.is_empty()));
-    let half = node.root().join("half.tar");
-    std::fs::write(&half, &bytes[..bytes.len() / 2]).expect("written");
+    let before = eventually("the image store", || Some(count()).filter(|files| !files.is_empty()));
+    let truncated = node.root().join("half.tar");
+    std::fs::write(&truncated, &bytes[..bytes.len() / 2]).expect("written");
     let lying = node.root().join("lying.tar");
     let mut changed = bytes.clone();
     // One byte in the middle of the layer: the tar archive is complete, but the digest is wrong.
@@ -173,7 +173,7 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     std::fs::write(&lying, changed).expect("written");
     let text = node.root().join("text.tar");
     std::fs::write(&text, "this is no archive\n").expect("written");
-    for file in [half, lying, text] {
+    for file in [truncated, lying, text] {
         let output = node.bramble(&["load", &file.display().to_string()]);
         assert_eq!(output.status.code(), Some(1), "{}", file.display());
         let stderr = String::from_utf8_lossy(&output.stderr).to_string();
@@ -183,18 +183,18 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
 }
 
 fn walk(directory: &std::path::Path) -> Vec<String> {
-    let mut found = Vec::new();
-    let Ok(entries) = std::fs::read_dir(directory) else { return found };
+    let mut paths = Vec::new();
+    let Ok(entries) = std::fs::read_dir(directory) else { return paths };
     for entry in entries.flatten() {
         let path = entry.path();
         if path.is_dir() {
-            found.extend(walk(&path));
+            paths.extend(walk(&path));
         } else {
-            found.push(path.display().to_string());
+            paths.push(path.display().to_string());
         }
     }
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
 #[test]

@@ -37,15 +37,15 @@ fn holders(node: &Node, image: &str) -> Vec<String> {
         .iter()
         .map(|a| (a["id"].as_str().expect("id").into(), a["name"].as_str().expect("name").into()))
         .collect();
-    let listed = node.get("/v1/bramble/images");
-    let listed = listed.as_array().expect("a list").iter();
-    let of_image = listed.filter(|i| i["reference"].as_str().is_some_and(|r| r.ends_with(image)));
-    let mut found: Vec<String> = of_image
+    let images = node.get("/v1/bramble/images");
+    let images = images.as_array().expect("a list").iter();
+    let matching = images.filter(|i| i["reference"].as_str().is_some_and(|r| r.ends_with(image)));
+    let mut holder_names: Vec<String> = matching
         .flat_map(|i| i["agents"].as_array().expect("agents").clone())
         .filter_map(|id| names.iter().find(|(agent_id, _)| id == *agent_id).map(|(_, n)| n.clone()))
         .collect();
-    found.sort();
-    found
+    holder_names.sort();
+    holder_names
 }
 
 #[test]
@@ -67,13 +67,13 @@ fn an_image_loaded_on_one_node_runs_on_another() {
         let output = node.bramble(&["logs", "there"]);
         String::from_utf8_lossy(&output.stdout).contains("it came over").then_some(())
     });
-    let mut both = vec![node.name.clone(), other.name.clone()];
-    both.sort();
-    assert_eq!(holders(&node, name), both);
+    let mut expected = vec![node.name.clone(), other.name.clone()];
+    expected.sort();
+    assert_eq!(holders(&node, name), expected);
     // In the other direction: the node's own agent fetches from the agent that joined.
-    let back = "localhost:1/between/back:1";
-    load_into(&node, &BusyboxImage::new(back, &["sleep", "1000"]), &other.name);
-    let app = on("back", back, &node.name);
+    let reverse_image = "localhost:1/between/back:1";
+    load_into(&node, &BusyboxImage::new(reverse_image, &["sleep", "1000"]), &other.name);
+    let app = on("back", reverse_image, &node.name);
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     assert_eq!(node.running("back", 1)[0]["host"], node.name.as_str());
     for app in ["there", "back"] {
@@ -109,9 +109,9 @@ fn a_fetch_fails_over_when_the_source_peer_is_killed() {
     });
     killed.signal(Signal::SIGKILL);
     assert_eq!(node.running("large", 1)[0]["host"], taking.name.as_str());
-    let mut both = vec![node.name.clone(), taking.name.clone()];
-    both.sort();
-    eventually("who is left holds it", || (holders(&node, name) == both).then_some(()));
+    let mut expected = vec![node.name.clone(), taking.name.clone()];
+    expected.sort();
+    eventually("who is left holds it", || (holders(&node, name) == expected).then_some(()));
     node.api("DELETE", "/v2/apps/large", None).expect(200);
     eventually("no task", || node.tasks("large").is_empty().then_some(()));
 }

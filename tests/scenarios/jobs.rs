@@ -50,14 +50,14 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     assert_eq!(node.get("/v1/scheduler/jobs"), json!([]));
 
     let mut command = node.command(&["run", "tool", "sleep", "1000"]);
-    let waits = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let sleeps = || {
         let all = node.get("/v1/bramble/jobs");
         all.as_array().expect("a list").iter().filter(|job| job["running"] == 1).count()
     };
     eventually("the run", || (sleeps() == 1).then_some(()));
-    kill(Pid::from_raw(waits.id() as i32), Signal::SIGINT).expect("it runs");
-    let (code, _, err) = said(&waits.wait_with_output().expect("it ends"));
+    kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).expect("it runs");
+    let (code, _, err) = said(&child.wait_with_output().expect("it ends"));
     assert!(code == Some(130) && err.contains("stopped"), "{code:?} {err}");
     eventually("its end", || (sleeps() == 0).then_some(()));
     node.wait_clean();
@@ -89,8 +89,8 @@ fn jobs_are_listed_and_run_from_the_cli() {
     );
     let history = succeed(node.command(&["job", "history", "backup"]));
     assert_eq!(history.matches("succeeded").count(), 2, "{history}");
-    let none = succeed(node.command(&["job", "history", "backup", "failed"]));
-    assert_eq!(none.lines().count(), 1, "{none}");
+    let failed_runs = succeed(node.command(&["job", "history", "backup", "failed"]));
+    assert_eq!(failed_runs.lines().count(), 1, "{failed_runs}");
 
     std::fs::write(&file, r#"{"name":"bad","command":"true","schedule":"0 0 30 2 *"}"#).unwrap();
     let error = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
@@ -142,10 +142,10 @@ fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
     let running = || job(&node, "two")["running"].as_u64().expect("a number");
     eventually("the first run", || (running() == 1).then_some(()));
     let mut command = node.command(&["job", "run", "two"]);
-    let waits = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     eventually("both runs", || (running() == 2).then_some(()));
-    kill(Pid::from_raw(waits.id() as i32), Signal::SIGINT).expect("it runs");
-    assert_eq!(waits.wait_with_output().expect("it ends").status.code(), Some(130));
+    kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).expect("it runs");
+    assert_eq!(child.wait_with_output().expect("it ends").status.code(), Some(130));
     eventually("the end of one", || (running() == 1).then_some(()));
 
     succeed(node.command(&["job", "kill", "two"]));
@@ -164,8 +164,9 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
         std::fs::write(&file, jobs.to_string()).expect("it is written");
         said(&node.bramble(&["deploy", &file.display().to_string()]))
     };
-    let past = json!({"name": "past", "command": "true", "schedule": "R/2020-01-01T03:00:00Z/P1M"});
-    (0..2).for_each(|_| assert_eq!(deploy(&past).0, Some(0)));
+    let past_job =
+        json!({"name": "past", "command": "true", "schedule": "R/2020-01-01T03:00:00Z/P1M"});
+    (0..2).for_each(|_| assert_eq!(deploy(&past_job).0, Some(0)));
     assert_eq!(job(&node, "past")["runs"], json!([]));
     let (code, _, err) = deploy(&json!([
         {"name": "good", "command": "true"},
@@ -184,8 +185,8 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
             "cannot have persistent volumes",
         ),
     ] {
-        let bad = json!({"name": "bad", "command": "true", field: value});
-        let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, bad]));
+        let invalid_job = json!({"name": "bad", "command": "true", field: value});
+        let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, invalid_job]));
         assert!(code == Some(1) && err.contains(expected), "{err}");
     }
     node.api("GET", "/v1/bramble/jobs/good", None).expect(404);
@@ -262,7 +263,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
             (run["state"] == "running").then(|| run["task"].as_str().expect("an id").to_string())
         }));
     }
-    let starts = |task: &str| {
+    let start_count = |task: &str| {
         let is_start = |line: &&str| line.contains(task) && line.contains("TASK_RUNNING");
         log().lines().filter(is_start).count()
     };
@@ -279,23 +280,31 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
             let _ended = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
     };
-    assert_eq!((starts(&tasks[0]), starts(&tasks[1])), (1, 1), "{}", log());
+    assert_eq!((start_count(&tasks[0]), start_count(&tasks[1])), (1, 1), "{}", log());
     first.stop(Signal::SIGKILL);
     tasks.iter().for_each(|task| terminate(task));
     // The failed run is retried as often as its job allows.
-    eventually("another try", || (starts(&tasks[1]) == 2).then_some(()));
+    eventually("another try", || (start_count(&tasks[1]) == 2).then_some(()));
     terminate(&tasks[1]);
     throughout(Duration::from_secs(6), "no further start", || {
-        (starts(&tasks[0]), starts(&tasks[1])) == (1, 2)
+        (start_count(&tasks[0]), start_count(&tasks[1])) == (1, 2)
     });
     first.up();
     let wait_for_exit = |name: &str| {
         eventually("its end", || Some(job_of(&first, name)).filter(|run| run["ended"].is_string()))
     };
-    let (good, bad) = (wait_for_exit("good"), wait_for_exit("bad"));
-    assert_eq!((&good["state"], &good["tries"]), (&json!("succeeded"), &json!(1)), "{good}");
-    assert_eq!((&bad["state"], &bad["exitCode"]), (&json!("failed"), &json!(3)), "{bad}");
-    assert_eq!(bad["tries"], 2, "{bad}");
+    let (succeeded_run, failed_run) = (wait_for_exit("good"), wait_for_exit("bad"));
+    assert_eq!(
+        (&succeeded_run["state"], &succeeded_run["tries"]),
+        (&json!("succeeded"), &json!(1)),
+        "{succeeded_run}"
+    );
+    assert_eq!(
+        (&failed_run["state"], &failed_run["exitCode"]),
+        (&json!("failed"), &json!(3)),
+        "{failed_run}"
+    );
+    assert_eq!(failed_run["tries"], 2, "{failed_run}");
 }
 
 /// The last run of a job.
@@ -309,9 +318,9 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
         return;
     }
     let node = Node::start();
-    let past = json!({"name": "old", "command": "true", "schedule": "R1/2020-01-01T00:00:00Z/P1D",
+    let past_job = json!({"name": "old", "command": "true", "schedule": "R1/2020-01-01T00:00:00Z/P1D",
         "epsilon": "PT30M", "container": {}});
-    node.api("POST", "/v1/scheduler/iso8601", Some(&past.to_string())).expect(204);
+    node.api("POST", "/v1/scheduler/iso8601", Some(&past_job.to_string())).expect(204);
     eventually("its run", || (job(&node, "old")["successes"] == 1).then_some(()));
     let definition = node.succeeds(&["job", "show", "old"]);
     assert!(

@@ -26,8 +26,8 @@ fn an_agent_joins_with_the_token_and_a_wrong_one_stays_out() {
         command.spawn().expect("an agent starts")
     };
     let digits = if token.ends_with("00") { "11" } else { "00" };
-    let wrong = format!("{}{digits}", &token[..token.len() - 2]);
-    let mut stranger = start("stranger", &wrong);
+    let wrong_token = format!("{}{digits}", &token[..token.len() - 2]);
+    let mut stranger = start("stranger", &wrong_token);
     let status = eventually("the stranger's end", || stranger.try_wait().ok().flatten());
     assert!(!status.success());
     let mut second = start("second", &token);

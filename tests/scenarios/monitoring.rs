@@ -40,10 +40,10 @@ fn alerts_are_delivered_to_the_webhook() {
     let payload: Value = eventually("news of the app", || {
         let text = std::fs::read_to_string(&received).ok()?;
         let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let of_app =
+        let concerns_app =
             |problem: &Value| problem["kind"] == "app-waits" && problem["subject"] == "/big";
         let mut all = all.filter(|payload| {
-            payload["problems"].as_array().is_some_and(|all| all.iter().any(of_app))
+            payload["problems"].as_array().is_some_and(|all| all.iter().any(concerns_app))
         });
         all.next()
     });

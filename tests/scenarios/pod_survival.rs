@@ -26,10 +26,13 @@ fn containers(node: &Node, before: &[String]) -> Vec<String> {
         let status = node.get("/v2/pods/pair::status");
         let instances = status["instances"].as_array()?;
         let [instance] = instances.as_slice() else { return None };
-        let of: Vec<&Value> = instance["containers"].as_array()?.iter().collect();
-        let run = of.len() == 2 && of.iter().all(|c| c["status"] == "TASK_RUNNING");
-        let ids: Vec<String> =
-            of.iter().filter_map(|c| c["containerId"].as_str()).map(str::to_string).collect();
+        let containers: Vec<&Value> = instance["containers"].as_array()?.iter().collect();
+        let run = containers.len() == 2 && containers.iter().all(|c| c["status"] == "TASK_RUNNING");
+        let ids: Vec<String> = containers
+            .iter()
+            .filter_map(|c| c["containerId"].as_str())
+            .map(str::to_string)
+            .collect();
         (run && ids.len() == 2 && ids.iter().all(|id| !before.contains(id))).then_some(ids)
     })
 }

@@ -10,7 +10,7 @@ fn pair(greeting: &str) -> Value {
     let serve = format!(
         "echo {greeting} > shared/index.html; exec busybox httpd -f -p $EP_CONTAINER_HTTP -h shared"
     );
-    let reach = "until wget -q -O got http://127.0.0.1:$EP_CONTAINER_HTTP/; do sleep 0.1; done; \
+    let client_script = "until wget -q -O got http://127.0.0.1:$EP_CONTAINER_HTTP/; do sleep 0.1; done; \
                  cat got /see/index.html; echo as $MARATHON_CONTAINER_ID; sleep 1000";
     json!({
         "id": "/pair",
@@ -28,7 +28,7 @@ fn pair(greeting: &str) -> Value {
             {
                 "name": "side",
                 "image": {"kind": "DOCKER", "id": "pods-side"},
-                "exec": {"command": {"shell": reach}},
+                "exec": {"command": {"shell": client_script}},
                 "resources": {"cpus": 0.1, "mem": 16},
                 "volumeMounts": [{"name": "files", "mountPath": "/see", "readOnly": true}]
             }
@@ -93,10 +93,10 @@ fn containers_share_a_network_and_a_directory() {
     let ip = first["networks"][0]["addresses"][0].as_str().expect("an address of its own");
     let body = eventually("the pod's address answers", || fetched(&node, &format!("{ip}:8080")));
     assert_eq!(body, "one\n");
-    let inside =
+    let exec_output =
         node.bramble(&["exec", "pair/side", "--", "sh", "-c", "echo $COLOUR; echo x > /see/x"]);
-    assert_eq!(String::from_utf8_lossy(&inside.stdout), "blue\n");
-    assert!(!inside.status.success(), "the directory is read-only there");
+    assert_eq!(String::from_utf8_lossy(&exec_output.stdout), "blue\n");
+    assert!(!exec_output.status.success(), "the directory is read-only there");
     node.deployed();
     assert!(node.get("/v2/apps")["apps"].as_array().is_some_and(Vec::is_empty));
 

@@ -1,18 +1,18 @@
 //! Compose projects keep their own apps and data.
 
 use bramble_tests::{
-    BusyboxImage, Node, can_run_containers, eventually, previous, say_skipped, succeed,
+    BusyboxImage, Node, can_run_containers, eventually, previous, report_skipped, succeed,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 /// Write `PROJECT/docker/compose.yaml`. Each start of `db` appends the project's name to its volume.
-fn compose_file(node: &Node, project: &str, others: &[&str]) -> String {
+fn compose_file(node: &Node, project: &str, extra_services: &[&str]) -> String {
     let mut text = format!(
         "name: {project}\nservices:\n  db:\n    image: app\n    volumes: ['data:/data']\n    \
          command: sh -c 'echo {project} >> /data/log; exec sleep 1000'\n"
     );
-    others.iter().for_each(|name| text += &format!("  {name}:\n    image: app\n"));
+    extra_services.iter().for_each(|name| text += &format!("  {name}:\n    image: app\n"));
     let directory = node.root().join(project).join("docker");
     std::fs::create_dir_all(&directory).expect("the file is accessible");
     std::fs::write(directory.join("compose.yaml"), text).expect("the file is accessible");
@@ -97,7 +97,7 @@ fn a_project_of_the_previous_release_keeps_its_id_and_data() {
         return;
     }
     let Some(previous) = previous() else {
-        return say_skipped("an earlier Compose project", "git has no previous release");
+        return report_skipped("an earlier Compose project", "git has no previous release");
     };
     let mut node = Node::builder().prepare();
     node.set_program(&previous);

@@ -51,8 +51,8 @@ fn a_deployment_waits_until_its_tasks_are_ready() {
 
     // A new version keeps the old task until the new one is ready.
     node.api("PUT", "/v2/apps/web", Some(&app("web", "two").to_string())).expect(200);
-    let two = node.running_amid("web", 2);
-    let new = two.iter().find(|t| t["id"] != task["id"]).expect("a new task");
+    let running_tasks = node.running_amid("web", 2);
+    let new = running_tasks.iter().find(|t| t["id"] != task["id"]).expect("a new task");
     eventually("its first answer", || {
         let results = node.get("/v2/deployments")[0]["currentActions"][0].clone();
         let results = results["readinessCheckResults"].as_array().cloned().unwrap_or_default();
@@ -89,8 +89,8 @@ fn health_and_generic_check_results_are_complete() {
     let task = eventually("two good checks and a result", || {
         let task = node.tasks("checked").pop()?;
         let results = task["healthCheckResults"].as_array().cloned().unwrap_or_default();
-        let good = results.len() == 2 && results.iter().all(|r| r["alive"] == true);
-        (good && task["checkResult"].is_object()).then_some(task)
+        let all_alive = results.len() == 2 && results.iter().all(|r| r["alive"] == true);
+        (all_alive && task["checkResult"].is_object()).then_some(task)
     });
     assert_eq!(task["checkResult"], json!({ "command": { "exitCode": 7 } }));
     let result = &task["healthCheckResults"][0];

@@ -66,10 +66,10 @@ fn lines(command: &mut Command) -> (std::process::Child, Receiver<String>) {
     (child, receiver)
 }
 
-fn until(lines: &Receiver<String>, what: &str) {
+fn until(lines: &Receiver<String>, expected: &str) {
     loop {
         let line = lines.recv_timeout(bramble_tests::EVENTUALLY_TIMEOUT);
-        if line.unwrap_or_else(|_| panic!("{what} was not told")).contains(what) {
+        if line.unwrap_or_else(|_| panic!("{expected} was not told")).contains(expected) {
             return;
         }
     }
@@ -80,8 +80,8 @@ fn an_agent_proxies_the_cluster_api() {
     if !can_run_containers("the relay") {
         return;
     }
-    let two = MasterAndAgent::start();
-    let remote = &two.agent_node;
+    let cluster = MasterAndAgent::start();
+    let remote = &cluster.agent_node;
     assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
     let mut curl = remote.inside("curl");
     curl.args(["-sN", "-H", "Accept: text/event-stream", "http://localhost:8080/v2/events"]);
@@ -101,20 +101,20 @@ fn an_agent_proxies_the_cluster_api() {
     let config = remote.get("/config");
     assert_eq!(config["name"]["value"], "far");
 
-    let (mut follow, log) = lines(&mut two.command(&["logs", "-f", "there"]));
+    let (mut follow, log) = lines(&mut cluster.command(&["logs", "-f", "there"]));
     until(&log, "begun");
     follow.kill().expect("it runs");
     follow.wait().expect("it ends");
-    let output = two.succeeds(&["exec", "there", "--", "echo", "hello"]);
+    let output = cluster.succeeds(&["exec", "there", "--", "echo", "hello"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n");
-    let failed = two.command(&["exec", "there", "--", "sh", "-c", "exit 7"]).output();
+    let failed = cluster.command(&["exec", "there", "--", "sh", "-c", "exit 7"]).output();
     assert_eq!(failed.expect("a verb runs").status.code(), Some(7));
 
     let image = BusyboxImage::new("relayed:1", &["sleep", "1000"]).save(remote.root());
-    two.succeeds(&["load", &image.display().to_string()]);
-    let images = two.succeeds(&["images"]);
+    cluster.succeeds(&["load", &image.display().to_string()]);
+    let images = cluster.succeeds(&["images"]);
     assert!(String::from_utf8_lossy(&images.stdout).contains("relayed:1"));
-    assert!(two.succeeds(&["token"]).stdout.starts_with(b"BRAMBLE-1-"));
+    assert!(cluster.succeeds(&["token"]).stdout.starts_with(b"BRAMBLE-1-"));
     remote.api("DELETE", "/v2/apps/there", None).expect(200);
     eventually("no task", || remote.tasks("there").is_empty().then_some(()));
 }
@@ -124,13 +124,13 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     if !can_run_containers("the relay alone") {
         return;
     }
-    let mut two = MasterAndAgent::start();
+    let mut cluster = MasterAndAgent::start();
     let app = APP.replace('\n', " ");
-    two.agent_node.api("POST", "/v2/apps", Some(&app)).expect(201);
-    let before = two.agent_node.running("there", 1).remove(0);
+    cluster.agent_node.api("POST", "/v2/apps", Some(&app)).expect(201);
+    let before = cluster.agent_node.running("there", 1).remove(0);
 
-    two.master.stop(Signal::SIGKILL);
-    let response = two.agent_node.api("GET", "/v2/tasks", None).expect(200);
+    cluster.master.stop(Signal::SIGKILL);
+    let response = cluster.agent_node.api("GET", "/v2/tasks", None).expect(200);
     assert_eq!(response.header("x-bramble-stale"), Some("true"));
     assert!(response.header("warning").is_some_and(|w| w.starts_with("110 - ")), "{response:?}");
     let tasks = response.json()["tasks"].as_array().cloned().expect("a list");
@@ -138,30 +138,30 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     for key in ["id", "appId", "host", "slaveId", "state", "version", "ports"] {
         assert_eq!(tasks[0][key], before[key], "{key}");
     }
-    assert_eq!(two.agent_node.tasks("there").len(), 1);
-    assert_eq!(two.agent_node.api("GET", "/ping", None).expect(200).body, "pong");
+    assert_eq!(cluster.agent_node.tasks("there").len(), 1);
+    assert_eq!(cluster.agent_node.api("GET", "/ping", None).expect(200).body, "pong");
     for (method, path, body) in [
         ("GET", "/v2/apps", None),
         ("POST", "/v2/apps", Some(app.as_str())),
         ("GET", "/v2/apps/other/tasks", None),
     ] {
-        let rejected = two.agent_node.api(method, path, body).expect(503);
+        let rejected = cluster.agent_node.api(method, path, body).expect(503);
         let message = rejected.json()["message"].as_str().unwrap_or_default().to_string();
         assert_eq!(message, "the only master known to this node is unreachable", "{method} {path}");
         assert_eq!(rejected.header("retry-after"), Some("1"));
     }
 
-    let output = two.succeeds(&["ps"]);
+    let output = cluster.succeeds(&["ps"]);
     let id = before["id"].as_str().expect("an id");
     assert!(String::from_utf8_lossy(&output.stdout).contains(id), "{output:?}");
     let warned = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(warned.contains("showing only this node's tasks; this may be out of date"), "{warned}");
     for args in [&["logs", "there"][..], &["exec", "there", "--", "true"]] {
-        let output = two.command(args).output().expect("a verb runs");
+        let output = cluster.command(args).output().expect("a verb runs");
         assert!(output.status.success(), "{args:?}: {output:?}");
     }
     for args in ["status", "apps"].map(|args| [args]) {
-        let output = two.command(&args).output().expect("a verb runs");
+        let output = cluster.command(&args).output().expect("a verb runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && stderr.contains("is unreachable"),
@@ -173,14 +173,14 @@ fn a_disconnected_agent_reports_its_local_tasks() {
         );
     }
 
-    two.master.up();
+    cluster.master.up();
     eventually("a fresh answer", || {
-        let response = two.agent_node.api("GET", "/v2/tasks", None);
+        let response = cluster.agent_node.api("GET", "/v2/tasks", None);
         let fresh = response.status == 200 && response.header("x-bramble-stale").is_none();
         (fresh && response.json()["tasks"][0]["id"] == before["id"]).then_some(())
     });
-    two.agent_node.api("DELETE", "/v2/apps/there", None).expect(200);
-    eventually("no task", || two.agent_node.tasks("there").is_empty().then_some(()));
+    cluster.agent_node.api("DELETE", "/v2/apps/there", None).expect(200);
+    eventually("no task", || cluster.agent_node.tasks("there").is_empty().then_some(()));
 }
 
 #[test]

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 /// Each task appends a line to a file in its volume.
-fn db(instances: u32, more: Value) -> String {
+fn db(instances: u32, overrides: Value) -> String {
     let mut app = json!({"id": "/db", "cmd": "echo $MESOS_TASK_ID >> data/log; sleep 10000",
         "cpus": 0.1, "mem": 16, "instances": instances, "backoffSeconds": 0,
         "taskKillGracePeriodSeconds": 1, "container": {"type": "MESOS", "volumes":
             [{"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}]}});
-    for (key, value) in more.as_object().expect("an object") {
+    for (key, value) in overrides.as_object().expect("an object") {
         app[key] = value.clone();
     }
     app.to_string()
@@ -42,13 +42,13 @@ fn logged(volume: &Path, tasks: &[String]) {
     });
 }
 
-/// Wait for a running task that is not in `earlier`.
-fn next(node: &Node, earlier: &[String]) -> String {
+/// Wait for a running task that is not in `previous_ids`.
+fn next(node: &Node, previous_ids: &[String]) -> String {
     let task = eventually(&format!("a new task\n{}", node.log()), || {
         let tasks = node.tasks("db");
         let id = tasks.first()?["id"].as_str()?.to_string();
-        let runs = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
-        (runs && !earlier.contains(&id)).then_some(id)
+        let is_running = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
+        (is_running && !previous_ids.contains(&id)).then_some(id)
     });
     assert!(node.tasks("db")[0]["localVolumes"].is_array());
     task
@@ -97,31 +97,33 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&db(2, json!({})))).expect(201);
     node.running("db", 2);
-    let both = volumes(&node.data_dir());
-    assert_eq!(both.len(), 2);
+    let initial_volumes = volumes(&node.data_dir());
+    assert_eq!(initial_volumes.len(), 2);
     let scale = |count: u32| {
         let body = json!({"instances": count}).to_string();
         node.api("PUT", "/v2/apps/db?force=true", Some(&body)).expect(200);
         node.running("db", count as usize)
     };
     scale(1);
-    assert_eq!(volumes(&node.data_dir()), both);
+    assert_eq!(volumes(&node.data_dir()), initial_volumes);
     let mut used: Vec<String> = scale(2).iter().map(volume_id).collect();
     used.sort();
-    let names: Vec<String> =
-        both.iter().map(|p| p.file_name().unwrap_or_default().to_string_lossy().into()).collect();
+    let names: Vec<String> = initial_volumes
+        .iter()
+        .map(|p| p.file_name().unwrap_or_default().to_string_lossy().into())
+        .collect();
     assert_eq!(used, names);
 
     // The volume of a stopped instance can be removed individually, and so can an orphaned volume.
     scale(1);
     let stray = node.data_dir().join("volumes/old#data#7");
     fs::create_dir(&stray).expect("a directory");
-    let listed = || {
+    let listing = || {
         let output = node.bramble(&["volume", "ls"]);
         String::from_utf8(output.stdout).expect("text")
     };
     for state in ["in use", "retained", "orphaned", "10.5MB"] {
-        assert!(listed().contains(state), "{state} in {}", listed());
+        assert!(listing().contains(state), "{state} in {}", listing());
     }
     let used = volume_id(&node.running("db", 1)[0]);
     let unused = names.iter().find(|name| **name != used).expect("the other one").clone();
@@ -130,17 +132,17 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         assert_eq!(output.status.success(), fine, "{output:?}");
     }
     eventually(&format!("one volume\n{}", node.log()), || {
-        let left = volumes(&node.data_dir());
-        (left.len() == 1 && left[0].ends_with(&used)).then_some(())
+        let remaining = volumes(&node.data_dir());
+        (remaining.len() == 1 && remaining[0].ends_with(&used)).then_some(())
     });
-    assert!(!listed().contains("orphaned") && listed().contains(&used), "{}", listed());
+    assert!(!listing().contains("orphaned") && listing().contains(&used), "{}", listing());
 
     node.api("DELETE", "/v2/apps/db/tasks?wipe=true", None).expect(200);
-    let left = eventually(&format!("a new volume alone\n{}", node.log()), || {
-        let left = volumes(&node.data_dir());
-        (left.len() == 1 && !both.contains(&left[0])).then_some(left)
+    let remaining = eventually(&format!("a new volume alone\n{}", node.log()), || {
+        let remaining = volumes(&node.data_dir());
+        (remaining.len() == 1 && !initial_volumes.contains(&remaining[0])).then_some(remaining)
     });
-    logged(&left[0], &[next(&node, &[])]);
+    logged(&remaining[0], &[next(&node, &[])]);
     assert!(node.log().contains("volume and its data removed"), "{}", node.log());
 
     node.api("DELETE", "/v2/apps/db?wipe=true", None).expect(200);

@@ -81,8 +81,8 @@ fn a_running_task_grows_in_place() {
     node.up();
     eventually("the limit", || (read(&memory) == (96 << 20).to_string()).then_some(()));
     assert_eq!(task(&node, "grows").0, id);
-    let same = node.api("PUT", "/v2/apps/grows", Some(r#"{"mem":80}"#)).expect(200);
-    assert!(same.json()["deploymentId"].is_string());
+    let response = node.api("PUT", "/v2/apps/grows", Some(r#"{"mem":80}"#)).expect(200);
+    assert!(response.json()["deploymentId"].is_string());
     node.deployed();
     assert_eq!((read(&memory), task(&node, "grows").0), ((80 << 20).to_string(), id));
 }

@@ -51,16 +51,16 @@ fn scaling_keeps_what_runs_and_restart_replaces_it() {
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let first = node.running("web", 1).remove(0)["id"].clone();
     node.api("PUT", "/v2/apps/web?force=true", Some(r#"{"instances":3}"#)).expect(200);
-    let three = node.running("web", 3);
-    assert!(three.iter().any(|t| t["id"] == first));
+    let scaled_up = node.running("web", 3);
+    assert!(scaled_up.iter().any(|t| t["id"] == first));
     // Killing with scale reduces the count and removes exactly that task.
-    let victim = three[1]["id"].as_str().expect("id");
+    let victim = scaled_up[1]["id"].as_str().expect("id");
     node.api("DELETE", &format!("/v2/apps/web/tasks/{victim}?scale=true"), None).expect(200);
-    let two = node.running("web", 2);
-    assert!(two.iter().all(|t| t["id"] != victim));
+    let scaled_down = node.running("web", 2);
+    assert!(scaled_down.iter().all(|t| t["id"] != victim));
     assert_eq!(node.get("/v2/apps/web")["app"]["instances"], 2);
     // Killing without scale replaces the task.
-    let victim = two[0]["id"].as_str().expect("id").to_string();
+    let victim = scaled_down[0]["id"].as_str().expect("id").to_string();
     node.api("DELETE", &format!("/v2/apps/web/tasks/{victim}"), None).expect(200);
     eventually("its replacement", || {
         let tasks = node.tasks("web");

@@ -70,27 +70,29 @@ fn requests_are_routed_to_their_app() {
     let inner =
         json!({"HAPROXY_0_VHOST": "inner.lan", "HAPROXY_0_AUTH": format!("inner:joe:{hash}")});
     let safe = json!({"HAPROXY_0_VHOST": "safe.lan", "HAPROXY_0_REDIRECT_TO_HTTPS": "true"});
-    let none = json!({"HAPROXY_0_VHOST": "none.lan"});
+    let no_instances = json!({"HAPROXY_0_VHOST": "none.lan"});
     for (id, instances, labels) in [
         ("/shop", 2, &shop),
         ("/api", 1, &api),
         ("/inner", 1, &inner),
         ("/safe", 1, &safe),
-        ("/none", 0, &none),
+        ("/none", 0, &no_instances),
     ] {
         node.api("POST", "/v2/apps", Some(&app(id, instances, labels).to_string())).expect(201);
     }
-    let get = |host: &str, path: &str, more: &[&str]| {
+    let get = |host: &str, path: &str, extra_args: &[&str]| {
         let host = format!("Host: {host}");
         let url = format!("http://127.0.0.1{path}");
-        said(&node, &[&["-H", &host, &url], more].concat())
+        said(&node, &[&["-H", &host, &url], extra_args].concat())
     };
-    for (host, path, want) in [
+    for (host, path, expected) in [
         ("shop.lan", "/x?a=1", "shop GET /x?a=1 0"),
         ("WWW.Shop.lan:80", "/", "shop GET / 0"),
         ("shop.lan", "/api/v1", "api GET /v1 0"),
     ] {
-        eventually(&format!("{host}{path}"), || get(host, path, &[]).contains(want).then_some(()));
+        eventually(&format!("{host}{path}"), || {
+            get(host, path, &[]).contains(expected).then_some(())
+        });
     }
     let response = get("shop.lan", "/", &[]);
     for header in ["Host: shop.lan", "x-forwarded-for: 127.0.0.1", "x-forwarded-port: 80"] {
@@ -108,7 +110,7 @@ fn requests_are_routed_to_their_app() {
     }
     assert!(get("shop.lan", "/api/away", &[]).to_lowercase().contains("location: /api"));
 
-    for (host, more, want) in [
+    for (host, extra_args, expected) in [
         ("safe.lan", &[][..], "301 Moved Permanently"),
         ("safe.lan", &[], "location: https://safe.lan/x"),
         ("inner.lan", &[], "401 Unauthorized"),
@@ -118,8 +120,8 @@ fn requests_are_routed_to_their_app() {
         ("none.lan", &[], "/none has no running instances"),
         ("none.lan", &["-H", "Accept: text/html"], "<h1>503 Service Unavailable</h1>"),
     ] {
-        let response = get(host, "/x", more);
-        assert!(response.contains(want), "{host} {more:?}: {response}");
+        let response = get(host, "/x", extra_args);
+        assert!(response.contains(expected), "{host} {extra_args:?}: {response}");
     }
 
     // HTTP/2 and large bodies work too.
@@ -128,14 +130,14 @@ fn requests_are_routed_to_their_app() {
     let big = node.root().join("big");
     std::fs::write(&big, vec![b'x'; 64 << 20]).expect("it is written");
     let data = format!("@{}", big.display());
-    for more in
+    for extra_args in
         [&["--data-binary", &data][..], &["--data-binary", &data, "--http2-prior-knowledge"]]
     {
-        let response = get("shop.lan", "/up", more);
+        let response = get("shop.lan", "/up", extra_args);
         assert!(response.contains(&format!("POST /up {}", 64 << 20)), "{response}");
     }
-    let long = format!("X-Long: {}", "x".repeat(100_000));
-    let response = get("shop.lan", "/", &["-H", &long]);
+    let long_header = format!("X-Long: {}", "x".repeat(100_000));
+    let response = get("shop.lan", "/", &["-H", &long_header]);
     assert!(response.contains("431"), "{response}");
 
     // TLS uses a certificate from the cluster's CA or from a secret.
@@ -146,10 +148,11 @@ fn requests_are_routed_to_their_app() {
         let to = format!("{host}:443:127.0.0.1");
         said(&node, &["--cacert", &ca, "--resolve", &to, &url])
     };
-    for (host, want) in [("shop.lan", "shop GET /x"), ("safe.lan", "x-forwarded-proto: https")] {
+    for (host, expected) in [("shop.lan", "shop GET /x"), ("safe.lan", "x-forwarded-proto: https")]
+    {
         let response = safe(host, &ca).to_lowercase();
         assert!(
-            response.starts_with("http/2 200") && response.contains(&want.to_lowercase()),
+            response.starts_with("http/2 200") && response.contains(&expected.to_lowercase()),
             "{response}"
         );
     }
@@ -171,10 +174,14 @@ fn requests_are_routed_to_their_app() {
         .args([&key, std::path::Path::new("-out"), &cert_path])
         .output();
     assert!(generated.expect("openssl runs").status.success());
-    let both =
+    let pem_bundle =
         [&cert_path, &key].map(|path| std::fs::read_to_string(path).expect("it is there")).concat();
-    node.api("PUT", "/v1/bramble/secrets/own-tls", Some(&json!({ "value": both }).to_string()))
-        .expect(201);
+    node.api(
+        "PUT",
+        "/v1/bramble/secrets/own-tls",
+        Some(&json!({ "value": pem_bundle }).to_string()),
+    )
+    .expect(201);
     let labels = json!({"HAPROXY_0_VHOST": "own.lan", "BRAMBLE_CERTIFICATE": "own-tls"});
     node.api("POST", "/v2/apps", Some(&app("/own", 1, &labels).to_string())).expect(201);
     eventually("a certificate of its own", || {

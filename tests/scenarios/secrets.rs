@@ -229,9 +229,9 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     });
     wait_for_expected_output(&node, &task, "changed");
 
-    let listed = node.bramble(&["secret", "ls"]);
-    let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    assert!(listed.contains("prod/password") && listed.contains("/vaulted"), "{listed}");
+    let listing = node.bramble(&["secret", "ls"]);
+    let listing = String::from_utf8_lossy(&listing.stdout).into_owned();
+    assert!(listing.contains("prod/password") && listing.contains("/vaulted"), "{listing}");
     let removed = node.bramble(&["secret", "rm", "prod/password"]);
     assert!(String::from_utf8_lossy(&removed.stdout).contains("/vaulted"), "{removed:?}");
     assert_eq!(only_task(&node), task, "what runs keeps it");
@@ -300,29 +300,34 @@ fn containers_of_a_pod_have_their_own_secrets() {
             "exec": { "command": { "shell": format!("{line}; exec sleep 100000") } },
             "volumeMounts": mounts })
     };
-    let mut told_all =
+    let mut with_secrets =
         container("keeper", DESCRIBE_SECRETS, json!([{ "name": "key", "mountPath": "key.pem" }]));
-    told_all["environment"] = json!({ "PW": { "secret": "pw" } });
+    with_secrets["environment"] = json!({ "PW": { "secret": "pw" } });
     let pod = json!({
         "id": "/vaulted", "networks": [{ "mode": "host" }],
         "scaling": { "kind": "fixed", "instances": 1 },
         "secrets": { "pw": { "source": "prod/password" }, "key": { "source": "tls/key" } },
         "volumes": [{ "name": "key", "secret": "key" }],
-        "containers": [told_all, container("other", "echo \"<$PW>\"; ls", json!([]))],
+        "containers": [with_secrets, container("other", "echo \"<$PW>\"; ls", json!([]))],
     });
     node.api("POST", "/v2/pods", Some(&pod.to_string())).expect(201);
     let output_of = |name: &str| {
         let sandboxes = std::fs::read_dir(node.data_dir().join("sandboxes")).ok()?;
-        let mine = |path: &Path| path.display().to_string().contains(&format!(".{name}."));
-        let path = sandboxes.flatten().map(|entry| entry.path()).find(|path| mine(path))?;
+        let is_own_sandbox =
+            |path: &Path| path.display().to_string().contains(&format!(".{name}."));
+        let path =
+            sandboxes.flatten().map(|entry| entry.path()).find(|path| is_own_sandbox(path))?;
         std::fs::read_to_string(path.join("stdout")).ok().filter(|text| !text.is_empty())
     };
     let expected = expected_output(PASSWORD);
     eventually("what the pod's container says", || {
         (output_of("keeper")? == expected).then_some(())
     });
-    let other = eventually("what its neighbour says", || output_of("other"));
-    assert!(other.starts_with("<>\n") && !other.contains("key.pem"), "{other}");
+    let other_output = eventually("what its neighbour says", || output_of("other"));
+    assert!(
+        other_output.starts_with("<>\n") && !other_output.contains("key.pem"),
+        "{other_output}"
+    );
     nothing_is_written(&node);
     node.api("DELETE", "/v2/pods/vaulted", None);
     node.wait_clean();

@@ -52,15 +52,18 @@ fn a_canary_is_promoted() {
         return;
     }
     let (node, before) = running_one();
-    let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
-    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
+    let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
+    assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     let expected = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
          promote web` to continue or `bramble withdraw web` to roll back";
-    assert!(errors(&waits).contains(expected), "{waits:?}");
+    assert!(errors(&output).contains(expected), "{output:?}");
     let status = node.bramble(&["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains(expected), "{status:?}");
-    let three = ids(&node.running_amid("web", 3));
-    assert!(before.iter().all(|id| three.contains(id)), "the old ones go on: {three:?}");
+    let with_canary = ids(&node.running_amid("web", 3));
+    assert!(
+        before.iter().all(|id| with_canary.contains(id)),
+        "the old ones go on: {with_canary:?}"
+    );
     let locked = node.api("PUT", "/v2/apps/web", Some(r#"{"instances":3}"#));
     assert_eq!(locked.status, 409, "{}", locked.body);
 
@@ -68,10 +71,13 @@ fn a_canary_is_promoted() {
     assert_eq!(String::from_utf8_lossy(&done.stdout), "done\n", "{done:?}");
     let after = ids(&node.running("web", 2));
     assert!(before.iter().all(|id| !after.contains(id)), "all of them are new: {after:?}");
-    assert!(after.iter().any(|id| three.contains(id)), "the canary stays: {after:?}");
-    let again = node.bramble(&["promote", "web"]);
-    assert_eq!(again.status.code(), Some(1), "{again:?}");
-    assert!(errors(&again).contains("no deployment of web is in progress"), "{again:?}");
+    assert!(after.iter().any(|id| with_canary.contains(id)), "the canary stays: {after:?}");
+    let second_promote = node.bramble(&["promote", "web"]);
+    assert_eq!(second_promote.status.code(), Some(1), "{second_promote:?}");
+    assert!(
+        errors(&second_promote).contains("no deployment of web is in progress"),
+        "{second_promote:?}"
+    );
 }
 
 #[test]
@@ -80,8 +86,8 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
         return;
     }
     let (node, before) = running_one();
-    let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
-    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
+    let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
+    assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     let done = node.bramble(&["withdraw", "/web", "--wait"]);
     assert_eq!(String::from_utf8_lossy(&done.stdout), "done\n", "{done:?}");
     node.deployed();
@@ -97,27 +103,30 @@ fn blue_green_survives_a_master_restart_and_is_promoted() {
     }
     let (mut node, before) = running_one();
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
-    let waits = deploy(&node, &version(TWO, labels));
-    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
+    let output = deploy(&node, &version(TWO, labels));
+    assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     assert!(
-        errors(&waits).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
-        "{waits:?}"
+        errors(&output).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
+        "{output:?}"
     );
     let all = node.get("/v1/bramble/deployments");
     let id = all[0]["id"].as_str().expect("an id").to_string();
     let app = &all[0]["apps"][0];
     assert_eq!((&app["old"]["live"], &app["new"]["live"]), (&json!(true), &json!(false)), "{all}");
-    let both = ids(&node.running_amid("web", 4));
+    let blue_and_green = ids(&node.running_amid("web", 4));
     node.stop(Signal::SIGKILL);
     node.up();
     eventually("the second set to be seen waiting again", || {
         (phase(&node)? == "green-waiting").then_some(())
     });
-    assert_eq!(ids(&node.running_amid("web", 4)), both, "nothing was started or stopped");
+    assert_eq!(ids(&node.running_amid("web", 4)), blue_and_green, "nothing was started or stopped");
     node.api("POST", &format!("/v1/bramble/deployments/{id}/promote"), None).expect(200);
     node.deployed();
     let after = ids(&node.running("web", 2));
-    assert!(after.iter().all(|id| both.contains(id) && !before.contains(id)), "{after:?}");
+    assert!(
+        after.iter().all(|id| blue_and_green.contains(id) && !before.contains(id)),
+        "{after:?}"
+    );
 }
 
 /// `curl -N` on the event stream of a node, into a file.

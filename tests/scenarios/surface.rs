@@ -53,8 +53,8 @@ fn a_leader_steps_down_and_is_reelected_without_affecting_tasks() {
         let response = node.api("PUT", "/v2/apps/web?force=true", Some(r#"{"instances":2}"#));
         (response.status == 200).then_some(())
     });
-    let two = node.running("web", 2);
-    assert!(two.iter().any(|t| t["id"] == task["id"] && t["startedAt"] == task["startedAt"]));
+    let tasks = node.running("web", 2);
+    assert!(tasks.iter().any(|t| t["id"] == task["id"] && t["startedAt"] == task["startedAt"]));
 }
 
 #[test]
@@ -74,8 +74,8 @@ fn log_levels_change_for_a_while() {
     });
     eventually("the level before", || levels().get("bramble_master").is_none().then_some(()));
     node.api("POST", "/logging", Some(r#"{"logger":"","level":"debug"}"#)).expect(422);
-    let off = r#"{"logger":"ROOT","level":"off"}"#;
-    node.api("POST", "/logging", Some(off)).expect(200);
+    let disable_logging = r#"{"logger":"ROOT","level":"off"}"#;
+    node.api("POST", "/logging", Some(disable_logging)).expect(200);
     assert_eq!(levels()["ROOT"], "off");
 }
 
@@ -88,8 +88,8 @@ fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
     let script = node.root().join("hello.sh");
     std::fs::write(&script, "echo hello from the store\n").expect("a file");
     let form = format!("file=@{}", script.display());
-    let put = curl(&node, &["-F", &form, &url("/v2/artifacts")]).expect(201);
-    let location = put.header("location").expect("where it is").to_string();
+    let response = curl(&node, &["-F", &form, &url("/v2/artifacts")]).expect(201);
+    let location = response.header("location").expect("where it is").to_string();
     assert_eq!(location, url("/v2/artifacts/hello.sh"));
     curl(&node, &["-X", "PUT", "-F", &form, &url("/v2/artifacts/a/b/hello.sh")]).expect(201);
     curl(&node, &["-X", "PUT", "-F", &form, &url("/v2/artifacts/a/b/hello.sh")]).expect(200);
@@ -108,8 +108,9 @@ fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
     });
     curl(&node, &["-X", "DELETE", &location]).expect(200);
     curl(&node, &[&location]).expect(404);
-    let none = Node::start();
-    let rejected = curl(&none, &["-F", "file=@/etc/hostname", &url("/v2/artifacts")]).expect(404);
+    let without_store = Node::start();
+    let rejected =
+        curl(&without_store, &["-F", "file=@/etc/hostname", &url("/v2/artifacts")]).expect(404);
     assert!(rejected.json()["message"].as_str().is_some_and(|m| m.contains("--artifact-store")));
 }
 
@@ -138,7 +139,7 @@ fn pages_settings_and_headers_of_a_node() {
             &url("/v2/apps"),
         ],
     );
-    for (name, want) in [
+    for (name, expected) in [
         ("access-control-allow-origin", "http://dash:3000"),
         ("access-control-allow-headers", "X-Requested-With"),
         ("access-control-allow-methods", "GET, HEAD, OPTIONS"),
@@ -146,7 +147,7 @@ fn pages_settings_and_headers_of_a_node() {
         ("cache-control", "no-cache, no-store, must-revalidate"),
         ("x-frame-options", "DENY"),
     ] {
-        assert_eq!(preflight.header(name), Some(want), "{name}");
+        assert_eq!(preflight.header(name), Some(expected), "{name}");
     }
     let compressed = curl(&node, &["--compressed", &url("/v2/info")]).expect(200);
     assert_eq!(compressed.header("content-encoding"), Some("gzip"));

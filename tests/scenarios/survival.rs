@@ -19,12 +19,12 @@ fn ids(tasks: &[Value]) -> Vec<String> {
 
 /// Executors of one node: their command line names a directory below its run dir.
 fn executors(node: &Node) -> Vec<i32> {
-    let below = node.run_dir().display().to_string();
-    let ours = |pid: &i32| {
+    let run_dir = node.run_dir().display().to_string();
+    let belongs_to_node = |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        String::from_utf8_lossy(&line).contains(&below)
+        String::from_utf8_lossy(&line).contains(&run_dir)
     };
-    children_named("executor").into_iter().filter(ours).collect()
+    children_named("executor").into_iter().filter(belongs_to_node).collect()
 }
 
 /// Wait until two tasks run that are not in `before`.

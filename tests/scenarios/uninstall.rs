@@ -73,8 +73,8 @@ fn uninstall_asks_and_then_leaves_nothing() {
     }
     assert!(output.contains("left    "), "the program stays: {output}");
     // If there is nothing to remove, that is no error.
-    let again = node.uninstall(&["--yes"]);
-    assert!(again.status.success(), "{}", text(&again));
+    let confirmed = node.uninstall(&["--yes"]);
+    assert!(confirmed.status.success(), "{}", text(&confirmed));
 }
 
 #[test]

@@ -13,8 +13,8 @@ fn connect(a: &Node, b: &Node) {
     let run = |node: &Node, arguments: &[&str]| {
         assert!(node.inside("ip").args(arguments).status().expect("ip runs").success());
     };
-    let other = b.network_pid().to_string();
-    run(a, &["link", "add", "cable", "type", "veth", "peer", "name", "cable", "netns", &other]);
+    let peer_pid = b.network_pid().to_string();
+    run(a, &["link", "add", "cable", "type", "veth", "peer", "name", "cable", "netns", &peer_pid]);
     for (node, address) in [(a, format!("{HERE}/24")), (b, format!("{FAR}/24"))] {
         run(node, &["addr", "add", &address, "dev", "cable"]);
         run(node, &["link", "set", "cable", "up"]);
@@ -52,10 +52,10 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
         return;
     }
     let mut first = Node::builder().arg("--agent-timeout").arg("1s").prepare();
-    let home = Node::builder().prepare();
-    connect(&first, &home);
+    let remote_host = Node::builder().prepare();
+    connect(&first, &remote_host);
     first.up();
-    let _far = first.joined_by(&home, "far", "10.98.0.1:7443", &[]);
+    let _far = first.joined_by(&remote_host, "far", "10.98.0.1:7443", &[]);
     let strategies = [
         ("gone", r#"{"inactiveAfterSeconds":0,"expungeAfterSeconds":0}"#),
         ("back", r#"{"inactiveAfterSeconds":0,"expungeAfterSeconds":100000}"#),
@@ -73,7 +73,7 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     let local = |state: &str| (HERE.to_string(), state.to_string());
     let remote = |state: &str| (FAR.to_string(), state.to_string());
     let run = || local("TASK_RUNNING");
-    let lost = || remote("TASK_UNREACHABLE");
+    let unreachable = || remote("TASK_UNREACHABLE");
     let until = |id: &str, mut expected: Vec<(String, String)>| {
         expected.sort();
         eventually(&format!("{id}: {expected:?}\n{}", first.log()), || {
@@ -81,14 +81,14 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
         });
     };
     until("gone", vec![run(), run()]);
-    until("back", vec![run(), run(), lost()]);
-    until("waits", vec![run(), lost()]);
+    until("back", vec![run(), run(), unreachable()]);
+    until("waits", vec![run(), unreachable()]);
     assert_eq!(first.get("/v2/apps/waits")["app"]["tasksRunning"], 1);
     let why = first.bramble(&["why", "waits"]);
     let why = String::from_utf8_lossy(&why.stdout).into_owned();
     assert!(why.contains("its agent is unreachable; waiting for it to reconnect"), "{why}");
     // The machine itself still runs its tasks.
-    assert!(cgroup_processes(&home.cgroup_parent).len() >= 3);
+    assert!(cgroup_processes(&remote_host.cgroup_parent).len() >= 3);
 
     cable(&first, "up");
     first.until_connected("far", true);
@@ -103,7 +103,8 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     eventually(&format!("no forgotten container\n{}", first.log()), || {
         let reported: usize =
             ["gone", "back", "waits"].iter().map(|id| ids(&first.tasks(id), FAR).len()).sum();
-        let names = home.cgroups().into_iter().filter_map(|dir| Some(dir.file_name()?.to_owned()));
+        let names =
+            remote_host.cgroups().into_iter().filter_map(|dir| Some(dir.file_name()?.to_owned()));
         let tasks: BTreeSet<_> =
             names.filter(|name| name.to_string_lossy().contains("._app.")).collect();
         (tasks.len() == reported).then_some(())

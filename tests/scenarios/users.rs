@@ -33,8 +33,11 @@ fn a_user_logs_in_from_another_machine() {
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
     let url = format!("https://{ADDRESS}:8080");
-    let none = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
-    assert!(!none.status.success() && said(&none).contains("bramble user add"), "{none:?}");
+    let without_users = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
+    assert!(
+        !without_users.status.success() && said(&without_users).contains("bramble user add"),
+        "{without_users:?}"
+    );
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
 
@@ -44,12 +47,16 @@ fn a_user_logs_in_from_another_machine() {
         run_remotely(&node, &args, password)
     };
     let (rest, last) = ca_fingerprint.trim().split_at(ca_fingerprint.trim().len() - 1);
-    let other = login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
-    assert!(said(&other).contains("CA fingerprint mismatch"), "{other:?}");
-    let wrong = login(ca_fingerprint.trim(), "wrong-password");
-    assert!(said(&wrong).contains("invalid user name, password or token"), "{wrong:?}");
-    let right = login(ca_fingerprint.trim(), PASSWORD);
-    assert!(right.status.success(), "{right:?}");
+    let wrong_fingerprint =
+        login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
+    assert!(said(&wrong_fingerprint).contains("CA fingerprint mismatch"), "{wrong_fingerprint:?}");
+    let wrong_password = login(ca_fingerprint.trim(), "wrong-password");
+    assert!(
+        said(&wrong_password).contains("invalid user name, password or token"),
+        "{wrong_password:?}"
+    );
+    let logged_in = login(ca_fingerprint.trim(), PASSWORD);
+    assert!(logged_in.status.success(), "{logged_in:?}");
 
     // Every command works remotely, with the user's permissions.
     let app = r#"{"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}"#;
@@ -103,10 +110,11 @@ fn a_user_logs_in_from_another_machine() {
     succeed(openssl);
     let certificate = std::fs::read(node.root().join("certificate.pem")).expect("a certificate");
     let pair = [certificate, std::fs::read(&next).expect("a key")].concat();
-    let bad = node.bramble_with_input(&["secret", "put", "https-authority", "-"], b"no authority");
-    assert!(!bad.status.success() && said(&bad).contains("PEM"), "{bad:?}");
-    let put = node.bramble_with_input(&["secret", "put", "https-authority", "-"], &pair);
-    assert!(put.status.success(), "{put:?}");
+    let invalid_put =
+        node.bramble_with_input(&["secret", "put", "https-authority", "-"], b"no authority");
+    assert!(!invalid_put.status.success() && said(&invalid_put).contains("PEM"), "{invalid_put:?}");
+    let valid_put = node.bramble_with_input(&["secret", "put", "https-authority", "-"], &pair);
+    assert!(valid_put.status.success(), "{valid_put:?}");
     let login = || std::fs::read_to_string(node.root().join("home/.config/bramble/logins.json"));
     let before = login().expect("a login");
     for _ in 0..2 {
@@ -118,13 +126,13 @@ fn a_user_logs_in_from_another_machine() {
     let token = succeed(node.command(&["user", "token", "joe", "ci"]));
     let fingerprint = succeed(node.command(&["ca", "--fingerprint"]));
     assert_ne!(fingerprint, ca_fingerprint);
-    for (fingerprint, good) in [(&fingerprint, true), (&ca_fingerprint, false)] {
+    for (fingerprint, should_succeed) in [(&fingerprint, true), (&ca_fingerprint, false)] {
         let mut command = node.inside(&bramble_tests::bramble().display().to_string());
         command.args(["apps", "--url", &url]).env("HOME", "/nowhere").env_remove("XDG_CONFIG_HOME");
         command.env("BRAMBLE_TOKEN", token.trim()).env("BRAMBLE_FINGERPRINT", fingerprint.trim());
         let output = command.output().expect("it runs");
-        assert_eq!(output.status.success(), good, "{output:?}");
-        assert_eq!(said(&output).contains("/web"), good, "{output:?}");
+        assert_eq!(output.status.success(), should_succeed, "{output:?}");
+        assert_eq!(said(&output).contains("/web"), should_succeed, "{output:?}");
     }
 
     let out = run_remotely(&node, &["logout"], "");

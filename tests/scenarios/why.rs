@@ -43,9 +43,9 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(200);
     eventually("the metric", || {
         let output = good(node.bramble(&["why", "stuck"]));
-        let unread =
+        let reports_metric_error =
             output.contains("a metric is unavailable: http://") && output.contains("no response");
-        (unread && !output.contains("no problems found")).then_some(())
+        (reports_metric_error && !output.contains("no problems found")).then_some(())
     });
     let unknown = node.bramble(&["why", "absent"]);
     assert!(!unknown.status.success());
@@ -58,9 +58,9 @@ fn a_dry_run_says_where_and_changes_nothing() {
         return;
     }
     let node = Node::start();
-    let small = r#"{"id":"small","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":2}"#;
+    let small_app = r#"{"id":"small","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":2}"#;
     eventually("an agent that offers", || {
-        let response = node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(200).json();
+        let response = node.api("POST", "/v2/apps?dryRun=true", Some(small_app)).expect(200).json();
         let placed = &response["placements"][0];
         (placed["host"] == node.name.as_str() && placed["instances"] == 2).then_some(())
     });
@@ -76,11 +76,11 @@ fn a_dry_run_says_where_and_changes_nothing() {
     assert_eq!(node.get("/v2/apps")["apps"], serde_json::json!([]));
     assert_eq!(node.get("/v2/deployments"), serde_json::json!([]));
 
-    node.api("POST", "/v2/apps", Some(small)).expect(201);
+    node.api("POST", "/v2/apps", Some(small_app)).expect(201);
     node.running("small", 2);
-    node.api("POST", "/v2/apps?dryRun=true", Some(small)).expect(409);
-    let more = r#"{"instances":3}"#;
-    let response = node.api("PUT", "/v2/apps/small?dryRun=true", Some(more)).expect(200).json();
+    node.api("POST", "/v2/apps?dryRun=true", Some(small_app)).expect(409);
+    let scale_up = r#"{"instances":3}"#;
+    let response = node.api("PUT", "/v2/apps/small?dryRun=true", Some(scale_up)).expect(200).json();
     assert_eq!(
         (&response["wanted"], &response["placements"][0]["instances"]),
         (&1.into(), &1.into())
@@ -101,11 +101,11 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     let command =
         || node.get("/v2/apps/web")["app"]["cmd"].as_str().unwrap_or_default().to_string();
     node.bramble_with_input(&["deploy", "-", "--wait"], app("echo one").as_bytes());
-    let none = node.bramble(&["rollback", "web"]);
-    assert!(!none.status.success());
+    let no_previous = node.bramble(&["rollback", "web"]);
+    assert!(!no_previous.status.success());
     assert!(
-        String::from_utf8_lossy(&none.stderr).contains("no earlier working version"),
-        "{none:?}"
+        String::from_utf8_lossy(&no_previous.stderr).contains("no earlier working version"),
+        "{no_previous:?}"
     );
     let first = node.get("/v2/apps/web")["app"]["version"].as_str().expect("a version").to_string();
     for text in ["echo two", "echo three"] {

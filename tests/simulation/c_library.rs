@@ -17,8 +17,8 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
         }
     }
     // SAFETY: the same call with the caller's arguments.
-    let got = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
-    ssize_t::try_from(got).unwrap_or(-1)
+    let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
+    ssize_t::try_from(result).unwrap_or(-1)
 }
 
 // SAFETY: the name and signature are those of clock_gettime(2) in the C library, and so is the

@@ -65,7 +65,7 @@ fn run_on_threads(
     planted: Option<Planted>,
 ) -> BTreeMap<u64, String> {
     let next = AtomicU64::new(seeds.start);
-    let verdicts = Mutex::new(BTreeMap::new());
+    let results = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
@@ -75,12 +75,12 @@ fn run_on_threads(
                         return;
                     }
                     let verdict = verdict(&child(seed, planted));
-                    verdicts.lock().expect("no thread panics").insert(seed, verdict);
+                    results.lock().expect("no thread panics").insert(seed, verdict);
                 }
             });
         }
     });
-    verdicts.into_inner().expect("no thread panics")
+    results.into_inner().expect("no thread panics")
 }
 
 pub fn run(plan: &Plan) -> ExitCode {
@@ -89,9 +89,9 @@ pub fn run(plan: &Plan) -> ExitCode {
     }
     let started = Instant::now();
     let count = if plan.seeds == 0 { SEEDS } else { plan.seeds };
-    let verdicts = run_seeds(plan.from..plan.from + count, None);
+    let results = run_seeds(plan.from..plan.from + count, None);
     let mut failures = 0;
-    for (seed, verdict) in &verdicts {
+    for (seed, verdict) in &results {
         if verdict.starts_with("FAILED") {
             failures += 1;
             println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
@@ -99,7 +99,7 @@ pub fn run(plan: &Plan) -> ExitCode {
     }
     println!("{} of {count} seeds passed in {:.1?}", count - failures, started.elapsed());
     if plan.seeds == 0 {
-        failures += replays(&verdicts) + planted();
+        failures += replays(&results) + planted();
     }
     exit_code(failures)
 }
@@ -110,13 +110,13 @@ fn exit_code(failures: u64) -> ExitCode {
 
 /// Replays some seeds, which must produce identical traces. They all run concurrently, to show that
 /// other processes do not affect the result.
-fn replays(verdicts: &BTreeMap<u64, String>) -> u64 {
-    let again = run_on_threads(REPLAYED, 1..1 + REPLAYED as u64, None);
+fn replays(results: &BTreeMap<u64, String>) -> u64 {
+    let replayed = run_on_threads(REPLAYED, 1..1 + REPLAYED as u64, None);
     let mut failures = 0;
-    for (seed, verdict) in &again {
-        if verdicts.get(seed) != Some(verdict) {
+    for (seed, verdict) in &replayed {
+        if results.get(seed) != Some(verdict) {
             failures += 1;
-            println!("seed {seed} is not deterministic:\n  {:?}\n  {verdict}", verdicts.get(seed));
+            println!("seed {seed} is not deterministic:\n  {:?}\n  {verdict}", results.get(seed));
         }
     }
     println!("{} of {REPLAYED} replays give the same trace", REPLAYED as u64 - failures);
@@ -147,9 +147,10 @@ fn caught(bug: Planted, planted: Option<Planted>) -> bool {
     for seeds in iter::once(likely).chain(all) {
         for (seed, verdict) in run_seeds(seeds, planted) {
             // Only a violation of an invariant that this bug breaks counts, not any other failure.
-            let mut about = bug.breaks().iter();
+            let mut invariants = bug.breaks().iter();
             let Some(broken) = verdict.strip_prefix("FAILED ") else { continue };
-            if let Some(invariant) = about.find(|name| broken.starts_with(&format!("{name},"))) {
+            if let Some(invariant) = invariants.find(|name| broken.starts_with(&format!("{name},")))
+            {
                 println!("the planted bug {name} is caught by seed {seed}: {invariant}");
                 return true;
             }

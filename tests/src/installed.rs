@@ -2,7 +2,7 @@
 //!
 //! The clients and their scripts check the responses; this module does not.
 
-use crate::{Node, Server, has_tools, say_skipped, succeed};
+use crate::{Node, Server, has_tools, report_skipped, succeed};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -75,7 +75,7 @@ impl Client {
             std::env::var("CI").as_deref() != Ok("true"),
             "{test} could not install its client, and CI skips nothing: {stderr}"
         );
-        say_skipped(test, &format!("its client cannot be installed here: {stderr}"));
+        report_skipped(test, &format!("its client cannot be installed here: {stderr}"));
         None
     }
 

@@ -25,18 +25,18 @@ pub fn is_connected(agent: &Value) -> bool {
 }
 
 impl Node {
-    /// Start an agent on this machine that joins the cluster of `self`, in the network of `home`,
+    /// Start an agent on this machine that joins the cluster of `self`, in the network of `host`,
     /// and wait until it is connected. `join` is the address for joining.
-    pub fn joined_by(&self, home: &Node, name: &str, join: &str, extra: &[&str]) -> JoinedAgent {
+    pub fn joined_by(&self, host: &Node, name: &str, join: &str, extra: &[&str]) -> JoinedAgent {
         let token = String::from_utf8(self.bramble(&["token"]).stdout).expect("text");
-        let root = home.root().join(name);
+        let root = host.root().join(name);
         std::fs::create_dir_all(&root).expect("a directory");
         let binary = bramble().display().to_string();
         let directories = |command: &mut Command| {
             command.arg("--data-dir").arg(root.join("data")).arg("--run-dir").arg(root.join("run"));
-            command.arg("--cgroup-parent").arg(format!("{}/{name}", home.cgroup_parent));
+            command.arg("--cgroup-parent").arg(format!("{}/{name}", host.cgroup_parent));
         };
-        let mut command = home.inside(&binary);
+        let mut command = host.inside(&binary);
         command.args(["agent", "--name", name, "--join", join, "--token", token.trim()]);
         // The node may use the same network, and its ports are then taken.
         for (flag, any_port) in [("--http", "127.0.0.1:0"), ("--quic", "0.0.0.0:0")] {
@@ -48,13 +48,13 @@ impl Node {
         command.args(extra).stdin(Stdio::null()).stdout(Stdio::null());
         let log = std::fs::OpenOptions::new().create(true).append(true).open(root.join("log"));
         command.stderr(log.expect("a log opens"));
-        let mut down = home.inside(&binary);
+        let mut down = host.inside(&binary);
         down.arg("down");
         directories(&mut down);
         let process = command.spawn().expect("an agent starts");
         let agent = JoinedAgent {
             name: name.into(),
-            cgroup_parent: format!("{}/{name}", home.cgroup_parent),
+            cgroup_parent: format!("{}/{name}", host.cgroup_parent),
             run_dir: root.join("run"),
             up: command,
             down,

@@ -21,12 +21,12 @@ impl Leftovers {
         let mut cgroups = cgroup_directories(cgroup_parent);
         cgroups.retain(|dir| !dir.ends_with(parent.strip_prefix("/").unwrap_or(parent)));
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let below = root.display().to_string();
+        let root_path = root.display().to_string();
         let tasks = fs::read_dir(run_dir.join("tasks"));
         Self {
             processes: cgroup_processes(cgroup_parent),
             cgroups,
-            mounts: mounts.lines().filter(|l| l.contains(&below)).map(str::to_string).collect(),
+            mounts: mounts.lines().filter(|l| l.contains(&root_path)).map(str::to_string).collect(),
             task_directories: tasks
                 .map(|all| all.flatten().map(|e| e.path().display().to_string()).collect())
                 .unwrap_or_default(),
@@ -41,8 +41,8 @@ impl Leftovers {
 /// Kill every process whose command line contains a path below `root`, the directory of a test:
 /// executors that are not in their cgroup yet, and all others.
 pub(crate) fn kill_processes_under(root: &Path) {
-    let below = root.display().to_string();
-    for pid in crate::process::pids_matching(&below) {
+    let root_path = root.display().to_string();
+    for pid in crate::process::pids_matching(&root_path) {
         let pid = nix::unistd::Pid::from_raw(pid);
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
     }

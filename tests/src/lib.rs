@@ -49,38 +49,38 @@ fn pause(poll_start: Instant) {
     std::thread::sleep((poll_start.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
 }
 
-/// Repeat a check until `found` returns a value; panics with `what` if there is none within
+/// Repeat a check until `poll` returns a value; panics with `description` if there is none within
 /// [`EVENTUALLY_TIMEOUT`].
-pub fn eventually<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
-    within(EVENTUALLY_TIMEOUT, what, found)
+pub fn eventually<T>(description: &str, poll: impl FnMut() -> Option<T>) -> T {
+    within(EVENTUALLY_TIMEOUT, description, poll)
 }
 
 /// Like [`eventually`], with its own time limit.
-pub fn within<T>(bound: Duration, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+pub fn within<T>(bound: Duration, description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();
-        if let Some(value) = found() {
+        if let Some(value) = poll() {
             return value;
         }
-        assert!(start.elapsed() < bound, "not seen within {bound:?}: {what}");
+        assert!(start.elapsed() < bound, "not seen within {bound:?}: {description}");
         pause(poll_start);
     }
 }
 
-/// Check during all of `time` that `holds` is true: there is no event for something that does not
+/// Check during all of `time` that `condition` is true: there is no event for something that does not
 /// happen.
-pub fn throughout(time: Duration, what: &str, mut holds: impl FnMut() -> bool) {
+pub fn throughout(time: Duration, description: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while start.elapsed() < time {
         let poll_start = Instant::now();
-        assert!(holds(), "not so after {:?}: {what}", start.elapsed());
+        assert!(condition(), "not so after {:?}: {description}", start.elapsed());
         pause(poll_start);
     }
 }
 
 /// Print that a test is skipped, even where the test harness hides the output of tests that pass.
-pub fn say_skipped(test: &str, why: &str) {
+pub fn report_skipped(test: &str, why: &str) {
     // Standard error may be closed.
     let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {why}");
 }
@@ -94,7 +94,7 @@ pub fn can_run_containers(test: &str) -> bool {
         std::env::var("CI").as_deref() != Ok("true"),
         "{test} needs root, and CI skips nothing"
     );
-    say_skipped(test, "it runs real containers and needs root (use `make test`)");
+    report_skipped(test, "it runs real containers and needs root (use `make test`)");
     false
 }
 
@@ -111,6 +111,6 @@ pub fn has_tools(test: &str, tools: &[&str]) -> bool {
         std::env::var("CI").as_deref() != Ok("true"),
         "{test} needs {missing}, and CI skips nothing"
     );
-    say_skipped(test, &format!("this machine has no {missing} (`make test` installs them)"));
+    report_skipped(test, &format!("this machine has no {missing} (`make test` installs them)"));
     false
 }

@@ -20,8 +20,8 @@ pub(crate) fn anchor(booted: Option<&Path>) -> Child {
     let mut flags = CloneFlags::CLONE_NEWNET;
     if let Some(directory) = booted {
         let id = directory.join("boot_id");
-        let fresh = std::fs::read("/proc/sys/kernel/random/uuid").expect("the kernel gives ids");
-        std::fs::write(&id, fresh).expect("a boot id can be written");
+        let boot_id = std::fs::read("/proc/sys/kernel/random/uuid").expect("the kernel gives ids");
+        std::fs::write(&id, boot_id).expect("a boot id can be written");
         let id = id.display();
         script = format!("{script} && mount --make-rprivate / && mount --bind {id} {BOOT_ID}");
         flags |= CloneFlags::CLONE_NEWNS;
@@ -56,8 +56,8 @@ fn in_new_namespaces(command: &mut Command, flags: CloneFlags) -> &mut Command {
 /// The process has ended, and its network with it.
 pub(crate) fn within_network<T>(pid: u32, body: impl FnOnce() -> T) -> std::io::Result<T> {
     let original = File::open("/proc/thread-self/ns/net")?;
-    let theirs = File::open(format!("/proc/{pid}/ns/net"))?;
-    setns(theirs, CloneFlags::CLONE_NEWNET)?;
+    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
+    setns(namespace, CloneFlags::CLONE_NEWNET)?;
     let result = body();
     setns(original, CloneFlags::CLONE_NEWNET).expect("a thread may return to its own network");
     Ok(result)

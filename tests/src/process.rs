@@ -29,25 +29,25 @@ pub fn cgroup_processes(parent: &str) -> Vec<i32> {
 /// Every directory below `parent` in every mounted cgroup hierarchy, deepest first.
 pub(crate) fn cgroup_directories(parent: &str) -> Vec<std::path::PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let mut found = Vec::new();
+    let mut directories = Vec::new();
     for line in mounts.lines() {
         let mut fields = line.split(' ').skip(1);
         let (Some(point), Some(kind)) = (fields.next(), fields.next()) else { continue };
         if kind.starts_with("cgroup") {
-            collect(&Path::new(point).join(parent.trim_start_matches('/')), &mut found);
+            collect(&Path::new(point).join(parent.trim_start_matches('/')), &mut directories);
         }
     }
-    found
+    directories
 }
 
-fn collect(directory: &Path, found: &mut Vec<std::path::PathBuf>) {
+fn collect(directory: &Path, directories: &mut Vec<std::path::PathBuf>) {
     let Ok(entries) = fs::read_dir(directory) else { return };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            collect(&entry.path(), found);
+            collect(&entry.path(), directories);
         }
     }
-    found.push(directory.to_path_buf());
+    directories.push(directory.to_path_buf());
 }
 
 /// Pids of all other processes whose command line contains `text`.

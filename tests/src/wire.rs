@@ -45,9 +45,10 @@ pub fn request(
         {kind}Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let left = || timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
-    let sent =
-        stream.set_write_timeout(Some(left())).and_then(|()| stream.write_all(text.as_bytes()));
+    let remaining = || timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+    let sent = stream
+        .set_write_timeout(Some(remaining()))
+        .and_then(|()| stream.write_all(text.as_bytes()));
     sent.map_err(|_| RequestError::NoResponse)?;
     let mut response = Vec::new();
     let mut part = [0; 16 * 1024];
@@ -55,10 +56,10 @@ pub fn request(
         if start.elapsed() > timeout || response.len() as u64 > RESPONSE_BYTES_MAX {
             return Err(RequestError::NoResponse);
         }
-        stream.set_read_timeout(Some(left())).map_err(|_| RequestError::NoResponse)?;
+        stream.set_read_timeout(Some(remaining())).map_err(|_| RequestError::NoResponse)?;
         match stream.read(&mut part) {
             Ok(0) => break,
-            Ok(read) => response.extend_from_slice(&part[..read]),
+            Ok(count) => response.extend_from_slice(&part[..count]),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(_) => return Err(RequestError::NoResponse),
         }

@@ -19,9 +19,9 @@ fn module_of(path: &str) -> Option<&str> {
     let (first, inner) = path.split_once('/').unwrap_or((path, ""));
     let test =
         |name: &str| name.ends_with("_tests.rs") || name == "tests.rs" || name == "testing.rs";
-    let of_tests = inner.split('/').any(|part| part == "tests" || part == "testing" || test(part));
+    let is_test = inner.split('/').any(|part| part == "tests" || part == "testing" || test(part));
     let name = first.trim_end_matches(".rs");
-    (!of_tests && !test(first) && !["lib", "main", "tests", "testing"].contains(&name))
+    (!is_test && !test(first) && !["lib", "main", "tests", "testing"].contains(&name))
         .then_some(name)
 }
 
@@ -35,13 +35,13 @@ fn is_identifier_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Parses the path or `use` tree at the start of `text`, and adds each of its paths to `found`,
+/// Parses the path or `use` tree at the start of `text`, and adds each of its paths to `paths`,
 /// prefixed with `path`. Returns the remaining text.
-fn expand<'a>(text: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a str>>) -> &'a str {
+fn expand<'a>(text: &'a str, mut path: Vec<&'a str>, paths: &mut Vec<Vec<&'a str>>) -> &'a str {
     let text = text.trim_start();
     if let Some(mut rest) = text.strip_prefix('{') {
         loop {
-            rest = expand(rest, path.clone(), found);
+            rest = expand(rest, path.clone(), paths);
             // This skips an alias or a glob.
             let Some(end) = rest.find([',', '}']) else { return "" };
             let is_last = rest[end..].starts_with('}');
@@ -55,22 +55,22 @@ fn expand<'a>(text: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a str
     if !name.is_empty() {
         path.push(name);
         if let Some(rest) = rest.strip_prefix("::") {
-            return expand(rest, path, found);
+            return expand(rest, path, paths);
         }
     }
-    found.push(path);
+    paths.push(path);
     rest
 }
 
 /// Returns the paths in `text` that follow `start`, which must not be the middle of another path.
 fn paths_after<'a>(start: &str, text: &'a str) -> Vec<Vec<&'a str>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for (at, _) in text.match_indices(start) {
         if !text[..at].ends_with(|c| is_identifier_char(c) || c == ':' || c == '$') {
-            expand(&text[at + start.len()..], Vec::new(), &mut found);
+            expand(&text[at + start.len()..], Vec::new(), &mut paths);
         }
     }
-    found
+    paths
 }
 
 /// Returns the names that directly follow `crate::` in a text.
@@ -99,9 +99,9 @@ fn between_modules(mut uses: Uses) -> Uses {
 
 fn uses_of(crate_dir: &str) -> Uses {
     let root = format!("{crate_dir}/src/");
-    let inside = |source: &&Source| source.path.starts_with(&root);
+    let in_crate = |source: &&Source| source.path.starts_with(&root);
     let mut uses = Uses::new();
-    for source in sources().iter().filter(inside) {
+    for source in sources().iter().filter(in_crate) {
         let Some(module) = module_of(&source.path[root.len()..]) else { continue };
         uses.entry(module.to_string()).or_default().extend(named(&code_text(source)));
     }
@@ -147,14 +147,14 @@ fn sibling_uses<'a>(modules: &'a Modules<'a>, parent: &[&'a str]) -> Uses {
 /// Removes the modules that need no other module, again and again; returns what is left.
 fn circle(mut uses: Uses) -> Vec<String> {
     loop {
-        let free: Vec<String> =
+        let leaves: Vec<String> =
             uses.iter().filter(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()).collect();
-        if free.is_empty() {
+        if leaves.is_empty() {
             let describe =
                 |(name, used): (&String, &BTreeSet<String>)| format!("{name} needs {used:?}");
             return uses.iter().map(describe).collect();
         }
-        for name in &free {
+        for name in &leaves {
             uses.remove(name);
             uses.values_mut().for_each(|used| used.retain(|other| other != name));
         }
@@ -164,26 +164,26 @@ fn circle(mut uses: Uses) -> Vec<String> {
 #[test]
 fn modules_of_a_crate_depend_in_one_direction() {
     let crates = IMPORTS.iter().filter(|(crate_dir, _)| !crate_dir.starts_with("tests"));
-    let found = crates.flat_map(|(crate_dir, _)| {
+    let cycles = crates.flat_map(|(crate_dir, _)| {
         circle(uses_of(crate_dir)).into_iter().map(move |edge| format!("{crate_dir}: {edge}"))
     });
-    offending("import cycles", found.collect());
+    offending("import cycles", cycles.collect());
 }
 
 #[test]
 fn children_of_large_modules_have_no_cycles() {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for (crate_dir, top, recursive) in ACYCLIC_PARENTS {
         let modules = modules_of(crate_dir);
         assert!(modules.contains_key(&[top][..]), "{crate_dir} has no module {top}");
         for parent in modules.keys().filter(|path| path[0] == top && (recursive || path.len() == 1))
         {
             for line in circle(sibling_uses(&modules, parent)) {
-                found.push(format!("{crate_dir}::{}: {line}", parent.join("::")));
+                violations.push(format!("{crate_dir}::{}: {line}", parent.join("::")));
             }
         }
     }
-    offending("import cycles between sibling modules", found);
+    offending("import cycles between sibling modules", violations);
 }
 
 #[test]

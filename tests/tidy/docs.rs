@@ -34,24 +34,24 @@ fn links(page: &Source) -> impl Iterator<Item = &str> {
 
 #[test]
 fn paths_and_links_in_the_docs_exist() {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for page in pages() {
         let base = top().join(&page.path);
         let base = base.parent().expect("a page is in a directory");
         let missing = paths(&page).filter(|path| !top().join(path).exists());
-        found.extend(missing.map(|path| format!("{}: {path}", page.path)));
+        violations.extend(missing.map(|path| format!("{}: {path}", page.path)));
         let file = |target: &str| target.split('#').next().unwrap_or_default().to_string();
         let dead = links(&page).filter(|target| !base.join(file(target)).exists());
-        found.extend(dead.map(|target| format!("{}: link to {target}", page.path)));
+        violations.extend(dead.map(|target| format!("{}: link to {target}", page.path)));
     }
-    offending("missing files", found);
+    offending("missing files", violations);
 }
 
-/// The texts in quotes in one file that `is_wanted` selects.
-fn quoted(path: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+/// The texts in quotes in one file that `filter` selects.
+fn quoted(path: &str, filter: impl Fn(&str) -> bool) -> Vec<String> {
     let source = sources().iter().find(|source| source.path == path).expect("the file is there");
     let texts = source.text.split('"').skip(1).step_by(2);
-    let mut all: Vec<String> = texts.filter(|text| is_wanted(text)).map(str::to_string).collect();
+    let mut all: Vec<String> = texts.filter(|text| filter(text)).map(str::to_string).collect();
     all.sort_unstable();
     all.dedup();
     all

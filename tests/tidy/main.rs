@@ -71,23 +71,23 @@ const IMPORTS: [(&str, &[&str]); 18] = [
 /// What an image has in common with the node in it.
 const IMAGE_FORMAT: &str = "bramble-image-format";
 
-fn offending(rule: &str, found: Vec<String>) {
-    assert!(found.is_empty(), "{rule}:\n  {}", found.join("\n  "));
+fn offending(rule: &str, violations: Vec<String>) {
+    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
 }
 
 #[test]
 fn crates_import_downwards_only() {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for (crate_dir, allowed) in IMPORTS {
         for dependency in manifest(crate_dir).dependencies {
-            let ours = dependency.starts_with("bramble-");
+            let is_internal = dependency.starts_with("bramble-");
             let for_tests = crate_dir == "tests";
-            if ours && !for_tests && !allowed.contains(&dependency.as_str()) {
-                found.push(format!("{crate_dir} depends on {dependency}"));
+            if is_internal && !for_tests && !allowed.contains(&dependency.as_str()) {
+                violations.push(format!("{crate_dir} depends on {dependency}"));
             }
         }
     }
-    offending("imports that ARCHITECTURE.md forbids", found);
+    offending("imports that ARCHITECTURE.md forbids", violations);
 }
 
 #[test]
@@ -121,15 +121,15 @@ fn is_comment(line: &str) -> bool {
 
 /// Places in files that `concerned` selects where the code contains one of `patterns`.
 fn uses(patterns: &[&str], concerned: impl Fn(&str) -> bool) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources().iter().filter(|source| concerned(&source.path)) {
         for (number, line) in code(source).filter(|(_, line)| !is_comment(line)) {
             if let Some(pattern) = patterns.iter().find(|pattern| line.contains(**pattern)) {
-                found.push(format!("{}:{number}: {pattern}", source.path));
+                violations.push(format!("{}:{number}: {pattern}", source.path));
             }
         }
     }
-    found
+    violations
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn stored_types_have_no_floats_and_no_usize() {
             || path == "core/src/command.rs"
             || path == "core/src/event.rs"
     };
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources().iter().filter(|source| stored(&source.path)) {
         for (number, line) in code(source).filter(|(_, line)| !is_comment(line)) {
             let field = line.trim_start();
@@ -172,26 +172,27 @@ fn stored_types_have_no_floats_and_no_usize() {
                 field.starts_with("pub ") && field.contains(": ") && !field.contains("fn ");
             if declares && ["f32", "f64", "usize", "isize"].iter().any(|kind| field.contains(kind))
             {
-                found.push(format!("{}:{number}: {field}", source.path));
+                violations.push(format!("{}:{number}: {field}", source.path));
             }
         }
     }
-    offending("fields whose meaning differs between machines", found);
+    offending("fields whose meaning differs between machines", violations);
 }
 
 #[test]
 fn master_modules_respect_their_layers() {
     let module =
         |name: &'static str| move |path: &str| path.starts_with(&format!("master/src/{name}"));
-    let mut found =
+    let mut violations =
         uses(&["crate::control", "crate::dispatcher", "crate::consensus"], module("api"));
-    found.extend(uses(&["crate::api", "crate::dispatcher", "crate::consensus"], module("control")));
-    found.extend(uses(&["crate::api", "crate::control"], module("dispatcher")));
-    let none = ["crate::api", "crate::control", "crate::dispatcher"];
-    found.extend(uses(&none, module("consensus")));
-    found.extend(uses(&none, module("membership")));
-    found.extend(uses(&["crate::api"], module("webhook")));
-    offending("imports that ARCHITECTURE.md forbids in the master", found);
+    violations
+        .extend(uses(&["crate::api", "crate::dispatcher", "crate::consensus"], module("control")));
+    violations.extend(uses(&["crate::api", "crate::control"], module("dispatcher")));
+    let forbidden = ["crate::api", "crate::control", "crate::dispatcher"];
+    violations.extend(uses(&forbidden, module("consensus")));
+    violations.extend(uses(&forbidden, module("membership")));
+    violations.extend(uses(&["crate::api"], module("webhook")));
+    offending("imports that ARCHITECTURE.md forbids in the master", violations);
 }
 
 #[test]
@@ -256,32 +257,32 @@ fn kernel_features_are_covered_by_check_kernel() {
     ];
     let features = [" nft(", "SockProtocol::Netlink", "NETLINK_", "rtnetlink::", "netlink_sys::"];
     let unlisted = |path: &str| {
-        let of_node = !path.contains("test") && !path.starts_with("image-tools/");
-        path.contains("/src/") && of_node && !covered.contains(&path)
+        let runs_on_node = !path.contains("test") && !path.starts_with("image-tools/");
+        path.contains("/src/") && runs_on_node && !covered.contains(&path)
     };
     offending("kernel features that check-kernel does not cover", uses(&features, unlisted));
 }
 
 #[test]
 fn files_have_one_purpose() {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources() {
         let lines = code(source).count();
         let is_test = source.path.ends_with("tests.rs") || source.path.contains("tests/");
         if lines > FILE_LINES_MAX && !is_test {
-            found.push(format!("{} has {lines} lines", source.path));
+            violations.push(format!("{} has {lines} lines", source.path));
         }
         let name = source.path.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");
         if ["util", "utils", "helper", "helpers", "manager", "common", "misc"].contains(&name) {
-            found.push(format!("{} has a generic name", source.path));
+            violations.push(format!("{} has a generic name", source.path));
         }
         let documented = source.text.starts_with("//!") || source.text.starts_with("#!");
         let unit_tests = source.path.ends_with("/tests.rs") || source.path.contains("/tests/");
         if source.path.contains("/src/") && !documented && !unit_tests {
-            found.push(format!("{} has no module comment", source.path));
+            violations.push(format!("{} has no module comment", source.path));
         }
     }
-    offending("files to split, rename or document", found);
+    offending("files to split, rename or document", violations);
 }
 
 #[test]
@@ -289,15 +290,15 @@ fn nothing_is_skipped_or_left_for_later() {
     // In two parts, so that this file is not found itself.
     let marks =
         [["#[ig", "nore"].concat(), ["todo", "!("].concat(), ["unimplemented", "!("].concat()];
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for source in sources() {
         for (number, line) in source.text.lines().enumerate() {
-            if marks.iter().any(|mark| line.contains(mark.as_str())) {
-                found.push(format!("{}:{}", source.path, number + 1));
+            if marks.iter().any(|marker| line.contains(marker.as_str())) {
+                violations.push(format!("{}:{}", source.path, number + 1));
             }
         }
     }
-    offending("skipped tests and unfinished code", found);
+    offending("skipped tests and unfinished code", violations);
 }
 
 #[test]
@@ -308,6 +309,6 @@ fn one_version_of_each_dependency_is_named() {
             versions.entry(name).or_default().insert(format!("{crate_dir}: {text}"));
         }
     }
-    let found = versions.into_iter().map(|(name, at)| format!("{name} {at:?}")).collect();
-    offending("versions outside the workspace Cargo.toml", found);
+    let violations = versions.into_iter().map(|(name, at)| format!("{name} {at:?}")).collect();
+    offending("versions outside the workspace Cargo.toml", violations);
 }

@@ -8,10 +8,10 @@ use std::process::Command;
 #[test]
 fn planted_bugs_still_apply() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let listed = std::fs::read_dir(top.join("tests/simulation/planted")).expect("listed");
-    let patches: Vec<_> = listed.map(|entry| entry.expect("read").path()).collect();
+    let entries = std::fs::read_dir(top.join("tests/simulation/planted")).expect("listed");
+    let patches: Vec<_> = entries.map(|entry| entry.expect("read").path()).collect();
     assert!(!patches.is_empty(), "no planted bug was found");
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for patch in patches {
         let check = Command::new("git")
             .args(["apply", "--check", "-C1"])
@@ -21,8 +21,8 @@ fn planted_bugs_still_apply() {
             .expect("git runs");
         if !check.status.success() {
             let why = String::from_utf8_lossy(&check.stderr);
-            found.push(format!("{}: {}", patch.display(), why.trim()));
+            violations.push(format!("{}: {}", patch.display(), why.trim()));
         }
     }
-    offending("planted bugs that do not apply any more", found);
+    offending("planted bugs that do not apply any more", violations);
 }

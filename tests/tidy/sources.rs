@@ -26,7 +26,7 @@ pub fn top() -> PathBuf {
 pub fn sources() -> &'static [Source] {
     static SOURCES: OnceLock<Vec<Source>> = OnceLock::new();
     SOURCES.get_or_init(|| {
-        let mut found = Vec::new();
+        let mut sources = Vec::new();
         for crate_dir in [
             "core",
             "protocol",
@@ -41,23 +41,23 @@ pub fn sources() -> &'static [Source] {
             "cli",
             "tests",
         ] {
-            collect(&top().join(crate_dir), &mut found);
+            collect(&top().join(crate_dir), &mut sources);
         }
-        assert!(found.len() > 50, "only {} files were found", found.len());
-        found
+        assert!(sources.len() > 50, "only {} files were found", sources.len());
+        sources
     })
 }
 
-fn collect(directory: &Path, found: &mut Vec<Source>) {
+fn collect(directory: &Path, sources: &mut Vec<Source>) {
     let entries = fs::read_dir(directory).expect("the tree can be read");
     for entry in entries {
         let path = entry.expect("the tree can be read").path();
         if path.is_dir() && !path.ends_with("target") {
-            collect(&path, found);
+            collect(&path, sources);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).expect("sources are UTF-8");
             let path = path.strip_prefix(top()).expect("below the top").display().to_string();
-            found.push(Source { path, text });
+            sources.push(Source { path, text });
         }
     }
 }

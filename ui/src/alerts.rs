@@ -10,7 +10,7 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
     let all = active_alerts(snapshot.state, snapshot.vitals, snapshot.now);
     if all.is_empty() {
-        return format!("<p class=\"well\">{}</p>", Text(texts.all_well));
+        return format!("<p class=\"well\">{}</p>", Text(texts.no_alerts));
     }
     let mut html = format!("<section class=\"trouble\"><h2>{}</h2><ul>", Text(texts.attention));
     let full_stop = match texts.language {
@@ -23,12 +23,12 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
             AlertSubject::App(id) => format!("apps{}", UrlPart(id.as_str())),
             AlertSubject::Job(name) => format!("jobs/{}", UrlPart(name.as_str())),
         };
-        let (what, remedy) = describe(texts, alert.kind);
+        let (summary, remedy) = describe(texts, alert.kind);
         add!(
             html,
             "<li><a href=\"/ui/{link}\">{}</a>: {}{full_stop}{}</li>",
             Text(alert.subject.name()),
-            Text(what),
+            Text(summary),
             Text(remedy)
         );
     }
@@ -36,23 +36,26 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
 }
 
 pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
-    let (what, remedy) = match concern {
-        AlertKind::NodeUnreachable => (texts.away, texts.away_remedy),
+    let (summary, remedy) = match concern {
+        AlertKind::NodeUnreachable => (texts.node_unreachable, texts.node_unreachable_remedy),
         AlertKind::Undervoltage => (texts.undervoltage, texts.undervoltage_remedy),
         AlertKind::Throttled => (texts.throttled, texts.throttled_remedy),
         AlertKind::DiskFull => (texts.disk_full, texts.disk_full_remedy),
         AlertKind::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
         AlertKind::Storage => (texts.storage_damaged, texts.network_broken_remedy),
-        AlertKind::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
+        AlertKind::AppFails { machines: 0 | 1 } => (texts.failing, texts.failing_remedy),
         AlertKind::AppFails { machines: node_count } => {
-            return (texts.fails_on.replace("{n}", &node_count.to_string()), texts.fails_remedy);
+            return (
+                texts.failing_on_nodes.replace("{n}", &node_count.to_string()),
+                texts.failing_remedy,
+            );
         }
         AlertKind::AppPending { for_secret: false } | AlertKind::JobPending => {
-            (texts.waits_for_place, texts.waits_remedy)
+            (texts.unschedulable, texts.pending_remedy)
         }
-        AlertKind::AppPending { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
+        AlertKind::AppPending { for_secret: true } => (texts.missing_secret, texts.pending_remedy),
         AlertKind::JobFailed => (texts.job_failed, texts.job_failed_remedy),
-        AlertKind::AwaitingPromotion => (texts.waits_for_you, texts.waits_for_you_remedy),
+        AlertKind::AwaitingPromotion => (texts.awaiting_promotion, texts.awaiting_promotion_remedy),
     };
-    (what.into(), remedy)
+    (summary.into(), remedy)
 }

@@ -24,8 +24,8 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> 
         Text(texts.usage),
         Text(texts.logs)
     );
-    let runs = snapshot.state.counts(id).running >= record.app.instances;
-    html += &instances::exited_tasks(request, record, runs);
+    let all_running = snapshot.state.counts(id).running >= record.app.instances;
+    html += &instances::exited_tasks(request, record, all_running);
     html += &versions::list(request, record);
     Some(View::new(id.as_str(), html))
 }
@@ -38,7 +38,7 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppReco
             method: "DELETE",
             path: format!("/v2/pods{}", UrlPart(id.as_str())),
             body: String::new(),
-            confirm: Some(format!("{id}: {}", texts.destroy_asks)),
+            confirm: Some(format!("{id}: {}", texts.confirm_destroy)),
         };
         return format!("<div class=\"actions\">{remove}</div>");
     }
@@ -75,7 +75,7 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppReco
         UrlPart(id.as_str()),
         Text(texts.edit)
     );
-    html += &action(texts.destroy, "DELETE", "", "", Some(texts.destroy_asks));
+    html += &action(texts.destroy, "DELETE", "", "", Some(texts.confirm_destroy));
     for deployment in snapshot
         .state
         .deployments_touching(id)

@@ -21,23 +21,27 @@ pub fn status_indicator(
     instance: &Instance,
     task: &Task,
 ) -> StatusIndicator {
-    let of = |class, sign, label| StatusIndicator { class, symbol: sign, label };
+    let indicator = |class, sign, label| StatusIndicator { class, symbol: sign, label };
     match task.state {
-        _ if instance.goal != Goal::Running => of("stops", "&#9662;", texts.stopping),
+        _ if instance.goal != Goal::Running => indicator("stops", "&#9662;", texts.stopping),
         _ if state.unreachable_since.contains_key(&task.agent_id) => {
-            of("bad", "?", texts.unreachable)
+            indicator("bad", "?", texts.unreachable)
         }
-        TaskState::Running if task.healthy == Some(false) => of("bad", "&#10005;", texts.unhealthy),
-        TaskState::Running if task.healthy == Some(true) => of("good", "&#10003;", texts.healthy),
-        TaskState::Running => of("good", "&#9679;", texts.running),
-        TaskState::Staging | TaskState::Starting => of("starts", "&#8230;", texts.staging),
-        _ => of("stops", "&#9662;", texts.stopping),
+        TaskState::Running if task.healthy == Some(false) => {
+            indicator("bad", "&#10005;", texts.unhealthy)
+        }
+        TaskState::Running if task.healthy == Some(true) => {
+            indicator("good", "&#10003;", texts.healthy)
+        }
+        TaskState::Running => indicator("good", "&#9679;", texts.running),
+        TaskState::Staging | TaskState::Starting => indicator("starts", "&#8230;", texts.staging),
+        _ => indicator("stops", "&#9662;", texts.stopping),
     }
 }
 
 pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let found: Vec<&AppRecord> = snapshot
+    let matching: Vec<&AppRecord> = snapshot
         .state
         .apps
         .values()
@@ -45,14 +49,14 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         .collect();
     let mut html = pager::search(request, texts.search_hint);
     html += &group_actions(snapshot, request);
-    if found.is_empty() {
+    if matching.is_empty() {
         let text = if snapshot.state.apps.is_empty() { texts.no_apps } else { texts.none_found };
         add!(html, "<p>{} <a href=\"/ui/create\">{}</a></p>", Text(text), Text(texts.create));
         return View::new(texts.apps, html);
     }
     let head = [texts.name, texts.status, texts.instances, texts.cpus, texts.memory];
     add!(html, "{}", TableHead(&head));
-    let (rows, pages) = pager::page(request, &found);
+    let (rows, pages) = pager::page(request, &matching);
     for record in rows {
         let app = &record.app;
         let counts = snapshot.state.counts(&app.id);
@@ -99,7 +103,7 @@ fn group_actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String 
         method: "DELETE",
         path: format!("/v2/groups{}?force=true", UrlPart(group)),
         body: String::new(),
-        confirm: Some(format!("{group} ({}: {count}): {}", texts.apps, texts.destroy_asks)),
+        confirm: Some(format!("{group} ({}: {count}): {}", texts.apps, texts.confirm_destroy)),
     };
     format!("<div class=\"actions\">{destroy}</div>")
 }
@@ -133,7 +137,7 @@ pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) 
     let counts = state.counts(id);
     let label = match () {
         () if state.deployments_touching(id).next().is_some() => texts.deploying,
-        () if record.scaled_to_zero => texts.asleep,
+        () if record.scaled_to_zero => texts.scaled_to_zero,
         () if record.app.instances == 0 => texts.suspended,
         () if counts.unhealthy > 0 => texts.unhealthy,
         () if counts.running < record.app.instances => texts.waiting,

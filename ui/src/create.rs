@@ -13,7 +13,7 @@ pub fn view(request: Request<'_>) -> View {
     add!(
         html,
         "<form id=\"create\" autocomplete=\"off\" data-changed=\"{}\" data-edit=\"{}\" data-save=\"{}\"><div>",
-        Text(texts.changed_asks),
+        Text(texts.confirm_overwrite),
         Text(texts.edit),
         Text(texts.put)
     );
@@ -55,7 +55,7 @@ pub fn view(request: Request<'_>) -> View {
         aria-label=\"JSON\"></textarea></details>\
         <p class=\"actions\"><button type=\"button\" data-dry>{}</button> <button data-create>{}</button></p>\
         <output></output></div></form>",
-        Text(texts.where_to),
+        Text(texts.preview_placement),
         Text(texts.create_now)
     );
     View { title: texts.create.into(), html, assets: &["create.js"] }
@@ -69,12 +69,12 @@ fn paste(texts: &Texts) -> String {
         <div role=\"status\"><ul></ul></div></details>",
         Text(texts.paste),
         Text(texts.paste),
-        Text(texts.take_over)
+        Text(texts.import)
     )
 }
 
-fn field(label: &str, at: &str, more: &str) -> String {
-    format!("<label>{} <input data-at=\"{at}\" {more}></label>", Text(label))
+fn field(label: &str, at: &str, attributes: &str) -> String {
+    format!("<label>{} <input data-at=\"{at}\" {attributes}></label>", Text(label))
 }
 
 fn general(texts: &Texts) -> String {
@@ -110,7 +110,7 @@ fn container(texts: &Texts) -> String {
         Text(texts.container),
         field(texts.image, "container.docker.image", "placeholder=\"redis\""),
         Text(texts.network),
-        Text(texts.own_network),
+        Text(texts.bridge_network),
         Text(texts.host_network),
         Text(texts.privileged),
         Text(texts.force_pull)
@@ -133,7 +133,8 @@ fn rows(
         "" => fields.to_vec(),
         _ => vec![(texts.name, "name", ""), (texts.value, "value", "")],
     };
-    let fields: String = fields.iter().map(|(label, at, more)| field(label, at, more)).collect();
+    let fields: String =
+        fields.iter().map(|(label, at, attributes)| field(label, at, attributes)).collect();
     format!(
         "<fieldset class=\"rows\" {data_attribute}><legend>{}</legend><template><div class=\"row\">{fields}\
         <button type=\"button\" data-remove aria-label=\"{}\">&#10005;</button></div></template>\

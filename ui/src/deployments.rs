@@ -40,14 +40,14 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
     html += "</ol>";
     if affected.iter().all(|app| request.may(Role::Operate, app.as_str())) {
         let path = format!("/v2/deployments/{}", UrlPart(deployment.id.as_str()));
-        let back = Action {
-            label: texts.take_back,
+        let rollback = Action {
+            label: texts.roll_back,
             method: "DELETE",
             path,
             body: String::new(),
-            confirm: Some(texts.take_back_asks.into()),
+            confirm: Some(texts.confirm_roll_back.into()),
         };
-        add!(html, "{back}");
+        add!(html, "{rollback}");
     }
     html + "</section>"
 }

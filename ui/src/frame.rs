@@ -20,7 +20,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
     for (path, name) in [
         ("apps", texts.apps),
         ("jobs", texts.jobs),
-        ("machines", texts.machines),
+        ("machines", texts.nodes),
         ("deployments", texts.deployments),
         ("images", texts.images),
         ("volumes", texts.volumes),
@@ -31,7 +31,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
     ] {
         let is_visible = match path {
             "images" | "volumes" | "events" => request.may(Role::View, "/"),
-            "create" => request.may_somewhere(Role::Operate),
+            "create" => request.is_allowed_in_any_group(Role::Operate),
             _ => true,
         };
         if !is_visible {
@@ -144,7 +144,8 @@ fn head(title: &str, texts: &Texts, assets: &[&str]) -> String {
 }
 
 fn languages(texts: &Texts) -> String {
-    let mut html = format!("<select id=\"language\" aria-label=\"{}\">", Text(texts.language_word));
+    let mut html =
+        format!("<select id=\"language\" aria-label=\"{}\">", Text(texts.language_label));
     for language in Language::ALL {
         let selected = if language == texts.language { " selected" } else { "" };
         add!(html, "<option value=\"{}\"{selected}>{}</option>", language.code(), language.name());

@@ -27,7 +27,7 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     for agent in &agents {
         let leader_badge = snapshot.leader.is_some_and(|leader| leader.agent() == agent.id);
         let leader_badge = match leader_badge {
-            true => format!(" <b class=\"leads\">{}</b>", Text(texts.leads)),
+            true => format!(" <b class=\"leads\">{}</b>", Text(texts.leader)),
             false => String::new(),
         };
         let leader_badge = match snapshot.state.draining.contains_key(&agent.id) {
@@ -44,13 +44,13 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         );
     }
     html += "</tr></thead><tbody>";
-    let found: Vec<&AppRecord> = snapshot
+    let matching: Vec<&AppRecord> = snapshot
         .state
         .apps
         .values()
         .filter(|record| pager::matches_search(record, request.search))
         .collect();
-    let (rows, pages) = pager::page(request, &found);
+    let (rows, pages) = pager::page(request, &matching);
     rows.iter().for_each(|record| html += &row(snapshot, request, record, &agents));
     html += "</tbody></table></div>";
     View::new(texts.home, html + &pages)
@@ -73,14 +73,14 @@ fn row(
     for agent in agents {
         html += "<td>";
         for (instance, task) in tasks.iter().filter(|(_, task)| task.agent_id == agent.id) {
-            let mark = apps::status_indicator(request.texts, snapshot.state, instance, task);
+            let indicator = apps::status_indicator(request.texts, snapshot.state, instance, task);
             add!(
                 html,
                 "<i class=\"{}\" title=\"{}\" role=\"img\" aria-label=\"{}\">{}</i>",
-                mark.class,
-                Text(mark.label),
-                Text(mark.label),
-                mark.symbol
+                indicator.class,
+                Text(indicator.label),
+                Text(indicator.label),
+                indicator.symbol
             );
         }
         html += "</td>";

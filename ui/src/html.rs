@@ -129,8 +129,8 @@ pub struct Field<'a> {
 
 impl Display for Field<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Field { label, name, attributes: more } = self;
-        write!(f, "<label>{} <input name=\"{name}\" {more}></label>", Text(label))
+        let Field { label, name, attributes } = self;
+        write!(f, "<label>{} <input name=\"{name}\" {attributes}></label>", Text(label))
     }
 }
 

@@ -34,7 +34,7 @@ pub fn list(
     names: &BTreeMap<String, String>,
     operates: bool,
 ) -> String {
-    let head = [texts.image, texts.size, texts.digest, texts.machines, ""];
+    let head = [texts.image, texts.size, texts.digest, texts.nodes, ""];
     let mut html = TableHead(&head).to_string();
     for image in images {
         let name = |id: &String| names.get(id).cloned().unwrap_or_else(|| id.clone());

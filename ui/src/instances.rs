@@ -10,7 +10,7 @@ use bramble_core::model::{AppRecord, Instance, Role, Task, TaskExit, TaskId};
 pub fn table(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let head =
-        [texts.status, texts.machine, texts.address, texts.age, texts.restarts, texts.last_end, ""];
+        [texts.status, texts.node, texts.address, texts.age, texts.restarts, texts.last_exit, ""];
     let mut html = TableHead(&head).to_string();
     for instance in snapshot.state.instances_of(&record.app.id) {
         match &instance.task {
@@ -42,12 +42,12 @@ fn row(
     let is_mixed = snapshot.state.instances_of(&record.app.id).any(|item| config(item) != new);
     let name = if config(instance) == new { texts.new_version } else { texts.old_version };
     let version = is_mixed.then_some(name);
-    let mark = status_indicator(texts, snapshot.state, instance, task);
+    let indicator = status_indicator(texts, snapshot.state, instance, task);
     let mut html = format!(
         "<tr><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}",
-        mark.class,
-        mark.symbol,
-        Text(mark.label)
+        indicator.class,
+        indicator.symbol,
+        Text(indicator.label)
     );
     if let Some(version) = version {
         add!(html, "<br><small>{}</small>", Text(version));
@@ -95,7 +95,7 @@ fn row(
                 method: "DELETE",
                 path: format!("/v2/apps{}/tasks/{}", UrlPart(id), UrlPart(task.id.as_str())),
                 body: String::new(),
-                confirm: Some(format!("{id}, {}: {}", task.host, texts.kill_asks)),
+                confirm: Some(format!("{id}, {}: {}", task.host, texts.confirm_kill)),
             };
             add!(html, "{kill}");
         }
@@ -105,11 +105,12 @@ fn row(
 
 /// Returns the exit message of the instance's previous task.
 fn last_exit(texts: &Texts, record: &AppRecord, instance: &Instance) -> String {
-    let of_instance = |exit: &&TaskExit| exit.task_id.instance().as_ref() == Some(&instance.id);
+    let belongs_to_instance =
+        |exit: &&TaskExit| exit.task_id.instance().as_ref() == Some(&instance.id);
     record
         .exits
         .iter()
-        .rfind(of_instance)
+        .rfind(belongs_to_instance)
         .map(|exit| describe(texts, exit.reason, &exit.message))
         .unwrap_or_default()
 }
@@ -121,14 +122,14 @@ fn runs_before(task: &TaskId) -> u32 {
 }
 
 /// Renders the tasks that exited unexpectedly, with their last output. The section starts expanded
-/// unless `runs` indicates that the app is running.
-pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
+/// unless `all_running` indicates that the app is running.
+pub fn exited_tasks(request: Request<'_>, record: &AppRecord, all_running: bool) -> String {
     if record.exits.is_empty() {
         return String::new();
     }
     let texts = request.texts;
-    let open = if runs { "" } else { " open" };
-    let mut html = format!("<details{open}><summary>{}</summary><ul>", Text(texts.ended));
+    let open = if all_running { "" } else { " open" };
+    let mut html = format!("<details{open}><summary>{}</summary><ul>", Text(texts.exited_tasks));
     for exit in record.exits.iter().rev() {
         add!(
             html,

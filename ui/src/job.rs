@@ -19,12 +19,12 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &JobName)
     html += "<dl>";
     for (label, value) in [
         (texts.status, Text(status(snapshot, texts, record)).to_string()),
-        (texts.starts, trigger(texts, record)),
+        (texts.trigger, trigger(texts, record)),
         (texts.next_start, next(record)),
         (texts.command, format!("<code>{}</code>", Text(command(record)))),
         (texts.description, Text(&record.job.description).to_string()),
         (texts.owner, Text(&record.job.owner).to_string()),
-        (texts.releases, children(snapshot, name)),
+        (texts.dependent_jobs, children(snapshot, name)),
     ] {
         if !value.is_empty() {
             add!(html, "<dt>{}</dt><dd>{value}</dd>", Text(label));
@@ -62,8 +62,8 @@ fn definition(request: Request<'_>, record: &JobRecord) -> String {
 
 /// Renders links to the jobs that depend on this job.
 fn children(snapshot: ClusterSnapshot<'_>, name: &JobName) -> String {
-    let waits = |record: &&JobRecord| matches!(&record.job.trigger, Trigger::Parents(parents) if parents.contains(name));
-    let names = snapshot.state.jobs.values().map(|record| &**record).filter(waits);
+    let is_child = |record: &&JobRecord| matches!(&record.job.trigger, Trigger::Parents(parents) if parents.contains(name));
+    let names = snapshot.state.jobs.values().map(|record| &**record).filter(is_child);
     let link = |record: &JobRecord| {
         let name = record.job.name.as_str();
         format!("<a href=\"/ui/jobs/{}\">{}</a>", UrlPart(name), Text(name))
@@ -81,28 +81,28 @@ fn actions(request: Request<'_>, snapshot: ClusterSnapshot<'_>, record: &JobReco
             method: "DELETE",
             path: format!("{path}/runs"),
             body: String::new(),
-            confirm: Some(format!("{name}: {}", texts.kill_runs_asks)),
+            confirm: Some(format!("{name}: {}", texts.confirm_kill_runs)),
         };
         add!(html, "{kill}");
     }
     if record.job.trigger != Trigger::Single {
         let mut body = to_value(JobView::of(record)).unwrap_or_default();
         body["disabled"] = Value::Bool(!record.job.disabled);
-        let switch = Action {
-            label: if record.job.disabled { texts.switch_on } else { texts.switch_off },
+        let toggle = Action {
+            label: if record.job.disabled { texts.enable } else { texts.disable },
             method: "PUT",
             path: path.clone(),
             body: to_string(&body).unwrap_or_default(),
             confirm: None,
         };
-        add!(html, "{switch}");
+        add!(html, "{toggle}");
     }
     let remove = Action {
         label: texts.remove,
         method: "DELETE",
         path,
         body: String::new(),
-        confirm: Some(format!("{name}: {}", texts.remove_job_asks)),
+        confirm: Some(format!("{name}: {}", texts.confirm_remove_job)),
     };
     add!(html, "{remove}</div>");
     html
@@ -110,7 +110,8 @@ fn actions(request: Request<'_>, snapshot: ClusterSnapshot<'_>, record: &JobReco
 
 fn runs(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
     let texts = request.texts;
-    let head = [texts.status, texts.due, texts.started, texts.took, texts.tries, texts.machine, ""];
+    let head =
+        [texts.status, texts.due, texts.started, texts.duration, texts.attempts, texts.node, ""];
     let mut html = format!("<h2>{}</h2>{}", Text(texts.runs), TableHead(&head));
     let mut present = snapshot.state.runs_of(&record.job.name);
     present.sort_by_key(|instance| std::cmp::Reverse(instance.owner.run().map(|run| run.due)));
@@ -130,9 +131,9 @@ fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instan
     };
     let mut html =
         format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(label));
-    let waits =
+    let pending_reason =
         || run_pending_reason(snapshot.state, snapshot.offers.to_vec(), instance, snapshot.now);
-    let message = task.map_or_else(waits, |task| task.message.clone());
+    let message = task.map_or_else(pending_reason, |task| task.message.clone());
     if !message.is_empty() {
         add!(html, "<br><small>{}</small>", Text(message));
     }

@@ -19,10 +19,11 @@ const NAME_CHARS: usize = 22;
 
 /// Renders the matching jobs that have parents or children. Returns an empty string if there are
 /// none or too many.
-pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
-    let links: Vec<(&JobName, &JobName)> = found.iter().flat_map(|record| links(record)).collect();
+pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, records: &[&Arc<JobRecord>]) -> String {
+    let links: Vec<(&JobName, &JobName)> =
+        records.iter().flat_map(|record| links(record)).collect();
     let names: BTreeSet<&JobName> =
-        links.iter().flat_map(|(source, other)| [*source, *other]).collect();
+        links.iter().flat_map(|(source, target)| [*source, *target]).collect();
     if names.is_empty() || names.len() > JOBS_MAX {
         return String::new();
     }
@@ -41,8 +42,8 @@ pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRec
     let mut svg = format!(
         "<details open><summary>{}</summary><div class=\"wide\"><svg class=\"jobs\" width=\"{width}\" \
          height=\"{height}\" viewBox=\"0 0 {width} {height}\" role=\"group\" aria-label=\"{}\">",
-        Text(texts.who_waits),
-        Text(texts.who_waits)
+        Text(texts.job_dependencies),
+        Text(texts.job_dependencies)
     );
     for (parent, child) in &links {
         let (Some((x, y)), Some((to_x, to_y))) = (positions.get(parent), positions.get(child))
@@ -73,7 +74,7 @@ pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRec
             Some(true) => "good",
             Some(false) => "bad",
         };
-        let short: String = name.as_str().chars().take(NAME_CHARS).collect();
+        let short_name: String = name.as_str().chars().take(NAME_CHARS).collect();
         add!(
             svg,
             "<a href=\"/ui/jobs/{}\"><rect class=\"{class}\" x=\"{}\" y=\"{y}\" width=\"{}\" height=\"{HEIGHT}\" rx=\"6\"/>\
@@ -83,7 +84,7 @@ pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRec
             WIDTH - 2,
             x + 10,
             y + HEIGHT / 2 + 5,
-            Text(short)
+            Text(short_name)
         );
     }
     svg + "</svg></div></details>"
@@ -107,15 +108,15 @@ fn columns<'a>(
     let mut columns: BTreeMap<&JobName, usize> = names.iter().map(|name| (*name, 0)).collect();
     // The graph is acyclic, so this converges. The bound guards against invalid state.
     for _ in 0..names.len() {
-        let mut moved = false;
+        let mut changed = false;
         for (parent, child) in links {
             let min_column = columns[parent] + 1;
             if columns[child] < min_column {
                 columns.insert(child, min_column);
-                moved = true;
+                changed = true;
             }
         }
-        if !moved {
+        if !changed {
             break;
         }
     }

@@ -13,33 +13,34 @@ const COMMAND_CHARS_MAX: usize = 60;
 pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let query = request.search.to_lowercase();
-    let fits = |record: &&Arc<JobRecord>| {
+    let is_match = |record: &&Arc<JobRecord>| {
         let job = &record.job;
-        let has = |text: &str| text.to_lowercase().contains(&query);
-        job.trigger != Trigger::Single && (has(job.name.as_str()) || has(&job.command))
+        let contains_query = |text: &str| text.to_lowercase().contains(&query);
+        job.trigger != Trigger::Single
+            && (contains_query(job.name.as_str()) || contains_query(&job.command))
     };
-    let found: Vec<&Arc<JobRecord>> = snapshot.state.jobs.values().filter(fits).collect();
+    let matching: Vec<&Arc<JobRecord>> = snapshot.state.jobs.values().filter(is_match).collect();
     let mut html = pager::search(request, texts.jobs_hint);
-    if found.is_empty() {
+    if matching.is_empty() {
         let text = if query.is_empty() { texts.no_jobs } else { texts.none_found };
         add!(html, "<p>{}</p>", Text(text));
     } else {
         let head = [
             texts.name,
             texts.status,
-            texts.starts,
+            texts.trigger,
             texts.next_start,
-            texts.last_end,
+            texts.last_exit,
             texts.command,
             "",
         ];
         html += &TableHead(&head).to_string();
-        let (rows, pages) = pager::page(request, &found);
+        let (rows, pages) = pager::page(request, &matching);
         rows.iter().for_each(|record| html += &row(snapshot, request, record));
         html += TABLE_END;
         html += &pages;
     }
-    html += &job_graph::render(snapshot, texts, &found);
+    html += &job_graph::render(snapshot, texts, &matching);
     if request.may(Role::Operate, "/") {
         add!(html, "<section><h2>{}</h2>{}</section>", Text(texts.new_job), form(texts));
     }
@@ -80,11 +81,11 @@ pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &JobRecord) 
     let runs = snapshot.state.runs_of(&record.job.name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
     match (running, runs.len()) {
-        (0, 0) if record.job.disabled => texts.switched_off.into(),
+        (0, 0) if record.job.disabled => texts.disabled.into(),
         (0, 0) => "-".into(),
         (0, _) => texts.waiting.into(),
         (1, _) => texts.running.into(),
-        (many, _) => format!("{} ({many})", texts.running),
+        (count, _) => format!("{} ({count})", texts.running),
     }
 }
 
@@ -124,7 +125,7 @@ pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
         Outcome::Succeeded => ("good", "&#10003;", texts.succeeded),
         Outcome::Failed => ("bad", "&#10005;", texts.failed),
         Outcome::Killed => ("stops", "&#9662;", texts.killed),
-        Outcome::Unknown => ("bad", "?", texts.unknown_end),
+        Outcome::Unknown => ("bad", "?", texts.unknown_result),
         Outcome::Unreported => ("starts", "&#8230;", texts.unreported),
     };
     format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(label))
@@ -141,7 +142,7 @@ pub fn command(record: &JobRecord) -> String {
 
 /// Renders a form with the common job fields. Other fields require the API.
 fn form(texts: &Texts) -> String {
-    let field = |label, name, more| Field { label, name, attributes: more }.to_string();
+    let field = |label, name, attributes| Field { label, name, attributes }.to_string();
     let fields = [
         field(
             texts.name,

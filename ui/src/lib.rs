@@ -89,7 +89,7 @@ impl Request<'_> {
     }
 
     /// Whether the user has at least this role in any group.
-    pub fn may_somewhere(&self, role: Role) -> bool {
+    pub fn is_allowed_in_any_group(&self, role: Role) -> bool {
         self.user
             .is_none_or(|(_, permissions)| permissions.values().any(|granted| *granted >= role))
     }

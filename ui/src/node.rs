@@ -51,11 +51,11 @@ fn actions(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -
         },
     };
     let remove = Action {
-        label: texts.remove_machine,
+        label: texts.remove_node,
         method: "DELETE",
         path: format!("/v1/bramble/nodes/{}", UrlPart(agent.id.as_str())),
         body: String::new(),
-        confirm: Some(format!("{}: {}", agent.name, texts.remove_machine_asks)),
+        confirm: Some(format!("{}: {}", agent.name, texts.confirm_remove_node)),
     };
     format!("<div class=\"actions\">{drain}{remove}</div>")
 }
@@ -64,16 +64,16 @@ fn tasks(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> S
     let texts = request.texts;
     let mut html = TableHead(&[texts.apps, texts.status, texts.age]).to_string();
     for (instance, task) in snapshot.state.tasks_on(id) {
-        let mark = apps::status_indicator(texts, snapshot.state, instance, task);
+        let indicator = apps::status_indicator(texts, snapshot.state, instance, task);
         add!(
             html,
             "<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}</td>\
              <td>{}</td></tr>",
             UrlPart(instance.app_id.as_str()),
             Text(instance.app_id.as_str()),
-            mark.class,
-            mark.symbol,
-            Text(mark.label),
+            indicator.class,
+            indicator.symbol,
+            Text(indicator.label),
             Since(task.started_at.unwrap_or(task.staged_at))
         );
     }
@@ -130,7 +130,7 @@ fn attributes(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId)
     if may {
         let name = Field { label: texts.name, name: "name", attributes: "required" };
         let value = Field { label: texts.value, name: "value", attributes: "required" };
-        let put = Form {
+        let set_form = Form {
             label: texts.put,
             method: "PATCH",
             path,
@@ -138,7 +138,7 @@ fn attributes(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId)
             fields: format!("{name}{value}"),
             result_field: "",
         };
-        add!(html, "{put}");
+        add!(html, "{set_form}");
     }
     html + "</section>"
 }

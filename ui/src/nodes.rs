@@ -8,7 +8,7 @@ use bramble_core::model::{Agent, Role};
 pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let head = [
-        texts.machine,
+        texts.node,
         texts.status,
         texts.address,
         texts.temperature,
@@ -45,10 +45,10 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         add!(
             html,
             "<section><h2>{}</h2><div data-part=\"/ui/part/join\"></div></section>",
-            Text(texts.add_machine)
+            Text(texts.add_node)
         );
     }
-    View::new(texts.machines, html)
+    View::new(texts.nodes, html)
 }
 
 /// Returns all nodes, sorted by name.
@@ -61,9 +61,9 @@ pub fn by_name(snapshot: ClusterSnapshot<'_>) -> Vec<&Agent> {
 pub fn status(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> &'static str {
     let texts = request.texts;
     match () {
-        () if !agent.reachable => texts.away,
+        () if !agent.reachable => texts.node_unreachable,
         () if snapshot.state.draining.contains_key(&agent.id) => texts.draining,
-        () if snapshot.leader.is_some_and(|leader| leader.agent() == agent.id) => texts.leads,
+        () if snapshot.leader.is_some_and(|leader| leader.agent() == agent.id) => texts.leader,
         () => texts.running,
     }
 }
@@ -97,9 +97,7 @@ fn allocations(
 /// Renders a node's resource allocation as meters.
 pub fn meters(snapshot: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let mut html = String::from("<span class=\"meters\">");
-    for ResourceAllocation { name, used, total, summary } in
-        allocations(snapshot, request, agent)
-    {
+    for ResourceAllocation { name, used, total, summary } in allocations(snapshot, request, agent) {
         let label = format!("{name}: {summary}");
         add!(
             html,

@@ -50,8 +50,8 @@ pub fn matches_search(record: &AppRecord, search: &str) -> bool {
     let id = app.id.as_str().to_lowercase();
     let image =
         app.container.as_ref().and_then(|c| c.docker.as_ref()).map(|d| d.image.to_lowercase());
-    let has = |term: &str| {
-        let of_label = |(name, value): (&String, &String)| {
+    let matches_term = |term: &str| {
+        let label_matches = |(name, value): (&String, &String)| {
             format!("{name}={value}").to_lowercase().contains(term)
         };
         match term.starts_with('/') {
@@ -59,9 +59,9 @@ pub fn matches_search(record: &AppRecord, search: &str) -> bool {
             false => {
                 id.contains(term)
                     || image.as_ref().is_some_and(|image| image.contains(term))
-                    || app.labels.iter().any(of_label)
+                    || app.labels.iter().any(label_matches)
             }
         }
     };
-    search.to_lowercase().split_whitespace().all(has)
+    search.to_lowercase().split_whitespace().all(matches_term)
 }

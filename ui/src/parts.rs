@@ -21,7 +21,7 @@ pub fn usage(texts: &Texts, hour: &[UsageStep], day: &[UsageStep], now_s: u64) -
         add!(
             html,
             "<details><summary>{}</summary>{}</details>",
-            Text(texts.whole_day),
+            Text(texts.last_day),
             charts(texts, Span::Day, day, now_s)
         );
     }
@@ -55,12 +55,12 @@ fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String 
 
 /// Renders the masters and their Raft roles.
 pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
-    let mut html = TableHead(&[texts.machine, texts.status, texts.address]).to_string();
+    let mut html = TableHead(&[texts.node, texts.status, texts.address]).to_string();
     for master in masters {
         let status = match (master.leader, master.standing.as_str()) {
-            (true, _) => texts.leads,
-            (false, "voter") => texts.votes,
-            _ => texts.follows,
+            (true, _) => texts.leader,
+            (false, "voter") => texts.voter,
+            _ => texts.learner,
         };
         // The responding master has no last-contact time for itself.
         let unreachable =
@@ -70,7 +70,7 @@ pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
             "<tr><th scope=\"row\">{}</th><td>{}{}</td><td>{}</td></tr>",
             Text(&master.name),
             Text(status),
-            if unreachable { format!(", {}", Text(texts.away)) } else { String::new() },
+            if unreachable { format!(", {}", Text(texts.node_unreachable)) } else { String::new() },
             Text(master.addresses.first().map_or("", String::as_str))
         );
     }
@@ -104,7 +104,7 @@ pub fn join(texts: &Texts, token: &str, picture: &[Vec<bool>]) -> String {
         method: "POST",
         path: "/v1/bramble/token/rotate".into(),
         body: String::new(),
-        confirm: Some(texts.new_token_asks.into()),
+        confirm: Some(texts.confirm_rotate_token.into()),
     };
     add!(html, "\"/></svg><p>{rotate}</p>");
     html

@@ -18,7 +18,7 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRec
     }
     let mut html = format!(
         "<section class=\"trouble\"><h2>{}</h2><ul>",
-        Text(texts.no_room.replace("{n}", &outlook.unplaced.to_string()))
+        Text(texts.pending_count.replace("{n}", &outlook.unplaced.to_string()))
     );
     let name = |id: &AgentId| {
         snapshot.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
@@ -29,34 +29,39 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRec
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(reasons.join("; ")));
     }
     for agent in &outlook.without_offer {
-        add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(texts.away));
+        add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(texts.node_unreachable));
     }
     html + "</ul></section>"
 }
 
 fn describe_reason(texts: &Texts, reason: &Reason) -> String {
-    let short = |what: &str, need: String, free: String| {
-        format!("{what}: {}", texts.short_of.replace("{need}", &need).replace("{free}", &free))
+    let shortage = |resource: &str, need: String, free: String| {
+        format!(
+            "{resource}: {}",
+            texts.insufficient.replace("{need}", &need).replace("{free}", &free)
+        )
     };
     let with_name = |text: &str, name: &str| text.replace("{name}", name);
     match reason {
         Reason::InsufficientCpus { need_milli, free_milli } => {
-            short(texts.cpus, cores(*need_milli), cores(*free_milli))
+            shortage(texts.cpus, cores(*need_milli), cores(*free_milli))
         }
         Reason::InsufficientMemory { need_bytes, free_bytes } => {
-            short(texts.memory, size(*need_bytes), size(*free_bytes))
+            shortage(texts.memory, size(*need_bytes), size(*free_bytes))
         }
         Reason::InsufficientDisk { need_bytes, free_bytes } => {
-            short(texts.disk, size(*need_bytes), size(*free_bytes))
+            shortage(texts.disk, size(*need_bytes), size(*free_bytes))
         }
-        Reason::InsufficientGpus { need, free } => short("GPU", need.to_string(), free.to_string()),
+        Reason::InsufficientGpus { need, free } => {
+            shortage("GPU", need.to_string(), free.to_string())
+        }
         Reason::InsufficientPorts { missing, .. } => {
             let ports: Vec<String> = missing.iter().map(u16::to_string).collect();
             with_name(texts.port_taken, &ports.join(", "))
         }
         Reason::UnfulfilledConstraint { rule } => with_name(texts.constraint_fails, rule),
         Reason::SecretMissing { name } => with_name(texts.secret_missing, name),
-        Reason::NoCorrespondingReservationFound { host } => with_name(texts.data_is_on, host),
+        Reason::NoCorrespondingReservationFound { host } => with_name(texts.volume_on_node, host),
         Reason::AgentMaintenance { .. } => texts.draining.into(),
         Reason::DeviceMissing { id, .. } => with_name(texts.device_missing, id),
         // Rare reasons use the CLI's untranslated text.

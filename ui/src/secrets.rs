@@ -32,14 +32,14 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
                 method: "DELETE",
                 path: format!("/v1/bramble/secrets/{}", UrlPart(name)),
                 body: String::new(),
-                confirm: Some(format!("{name}: {}", texts.remove_secret_asks)),
+                confirm: Some(format!("{name}: {}", texts.confirm_remove_secret)),
             };
             add!(html, "{remove}");
         }
         html += "</td></tr>";
     }
     html += TABLE_END;
-    if !request.may_somewhere(Role::Operate) {
+    if !request.is_allowed_in_any_group(Role::Operate) {
         return View::new(texts.secrets, html);
     }
     let name = Field {
@@ -52,7 +52,7 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         name: "value",
         attributes: "required type=\"password\" autocomplete=\"new-password\"",
     };
-    let put = Form {
+    let set_form = Form {
         label: texts.put,
         method: "PUT",
         path: "/v1/bramble/secrets/{name}".into(),
@@ -60,6 +60,6 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
         fields: format!("{name}{value}"),
         result_field: "",
     };
-    add!(html, "{put}");
+    add!(html, "{set_form}");
     View::new(texts.secrets, html)
 }

@@ -38,7 +38,7 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
 
 fn own(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
     let texts = request.texts;
-    let current = |more| Field { label: texts.current_password, name: "current", attributes: more };
+    let current = |attributes| Field { label: texts.current_password, name: "current", attributes };
     let password = Form {
         label: texts.change_password,
         method: "PUT",
@@ -55,7 +55,7 @@ fn own(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> Strin
         attributes: "type=\"number\" min=\"1\" max=\"3650\"",
     };
     let token = Form {
-        label: texts.make_token,
+        label: texts.create_token,
         method: "PUT",
         path: "/v1/bramble/whoami/tokens/{token}".into(),
         body: r#"{"days":"{+days}","currentPassword":"{current}"}"#,
@@ -89,9 +89,9 @@ fn tokens(request: Request<'_>, owner: &str, user: &User) -> String {
     html
 }
 
-fn remove(request: Request<'_>, path: String, what: &str) -> String {
+fn remove(request: Request<'_>, path: String, name: &str) -> String {
     let label = request.texts.remove;
-    let confirm = Some(format!("{what}: {label}?"));
+    let confirm = Some(format!("{name}: {label}?"));
     Action { label, method: "DELETE", path, body: String::new(), confirm }.to_string()
 }
 
@@ -99,7 +99,7 @@ fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
     let mut html = format!("<section><h2>{}</h2>", Text(texts.users));
     if !snapshot.state.users.is_empty() {
-        add!(html, "{}", TableHead(&[texts.name, texts.rights, texts.tokens, ""]));
+        add!(html, "{}", TableHead(&[texts.name, texts.permissions, texts.tokens, ""]));
         snapshot.state.users.iter().for_each(|(name, user)| html += &row(request, name, user));
         html += TABLE_END;
     }
@@ -113,7 +113,7 @@ fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let role = format!(
         "{}<label>{} <select name=\"grade\">{grades}</select></label>",
         Field { label: texts.group, name: "group", attributes: "required value=\"/\"" },
-        Text(texts.rights)
+        Text(texts.permissions)
     );
     let password = new_password(request);
     // Separate forms, so that a new password never changes a role.

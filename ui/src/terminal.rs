@@ -22,7 +22,7 @@ pub fn view(request: Request<'_>, task: &str) -> View {
         keys(),
         Text(texts.terminal_ended),
         Text(texts.terminal_lost),
-        Text(texts.again),
+        Text(texts.reconnect),
         Text(texts.terminal_hint)
     );
     View { title: texts.terminal.into(), html, assets: &["terminal.css", "terminal.js"] }

@@ -70,9 +70,16 @@ fn add_jobs(state: &mut State, text: &str) {
             )),
         };
         let (counts, succeeded_parents) = Default::default();
-        let (next, left, runs) = (Some(Time(30_000)), None, [run].into());
-        let record =
-            JobRecord { job, next, left, counts, succeeded_parents, runs, skips: <_>::default() };
+        let (next, remaining, runs) = (Some(Time(30_000)), None, [run].into());
+        let record = JobRecord {
+            job,
+            next,
+            left: remaining,
+            counts,
+            succeeded_parents,
+            runs,
+            skips: <_>::default(),
+        };
         state.jobs.insert(JobName::new(name), record.into());
     }
 }
@@ -211,9 +218,8 @@ fn names_are_escaped() {
         assert!(html.contains("&lt;script&gt;"), "{path}");
     }
     for first in [false, true] {
-        let wrong = Some((HOSTILE, HOSTILE));
-        let form =
-            login(Language::English.texts(), LoginForm { next: HOSTILE, error: wrong, first });
+        let error = Some((HOSTILE, HOSTILE));
+        let form = login(Language::English.texts(), LoginForm { next: HOSTILE, error, first });
         assert!(!form.contains("<script>a") && form.contains("wrong"));
         assert_eq!(form.contains("name=\"code\""), first);
     }

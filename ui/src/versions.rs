@@ -33,7 +33,7 @@ fn versions(request: Request<'_>, record: &AppRecord) -> String {
         }
         if request.may(Role::Operate, id) {
             let action = Action {
-                label: texts.go_back,
+                label: texts.roll_back_to_version,
                 method: "PUT",
                 path: format!("/v2/apps{}", UrlPart(id)),
                 body: format!("{{\"version\":\"{version}\"}}"),
@@ -47,8 +47,8 @@ fn versions(request: Request<'_>, record: &AppRecord) -> String {
 }
 
 /// Renders the changes that rolling back to a version would make.
-fn changes(request: Request<'_>, now: &App, then: &App) -> String {
-    let changes = differences(now, then);
+fn changes(request: Request<'_>, now: &App, previous: &App) -> String {
+    let changes = differences(now, previous);
     let mut html = match changes.is_empty() {
         true => return format!(" <small>{}</small>", Text(request.texts.no_difference)),
         false => String::from("<ul class=\"changes\">"),
@@ -61,18 +61,18 @@ fn history(request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let mut html = format!("<details><summary>{}</summary><ul>", Text(texts.history));
     for note in record.notes.iter().rev() {
-        let who = note.user.as_deref().unwrap_or(texts.this_machine);
-        let by = |action: &str| format!("{who} ({}): {action}", note.from);
-        let what = match &note.entry {
-            AuditEntry::Deployed => by(texts.deployed),
-            AuditEntry::RolledBack => by(texts.take_back),
-            AuditEntry::Promoted => by(texts.promote),
-            AuditEntry::Stopped { .. } => by(texts.kill),
+        let user = note.user.as_deref().unwrap_or(texts.local_user);
+        let attributed = |action: &str| format!("{user} ({}): {action}", note.from);
+        let summary = match &note.entry {
+            AuditEntry::Deployed => attributed(texts.deployed),
+            AuditEntry::RolledBack => attributed(texts.roll_back),
+            AuditEntry::Promoted => attributed(texts.promote),
+            AuditEntry::Stopped { .. } => attributed(texts.kill),
             AuditEntry::Scaled { before, instances, reason } => {
                 format!("{}: {before} -> {instances}. {reason}", texts.instances)
             }
         };
-        add!(html, "<li>{} {}</li>", Since(note.at), Text(what));
+        add!(html, "<li>{} {}</li>", Since(note.at), Text(summary));
     }
     html + "</ul></details>"
 }

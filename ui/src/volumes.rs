@@ -15,15 +15,15 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
     if volumes.is_empty() {
         return format!("<p>{}</p>", Text(texts.no_volumes));
     }
-    let head = [texts.name, texts.apps, texts.machine, texts.status, texts.size, ""];
+    let head = [texts.name, texts.apps, texts.node, texts.status, texts.size, ""];
     let mut html = TableHead(&head).to_string();
     for volume in volumes {
         let app = volume.app.as_deref().unwrap_or_default();
         let state = match volume.state {
             VolumeState::Used => texts.used,
-            VolumeState::Kept => texts.kept,
+            VolumeState::Kept => texts.retained,
             VolumeState::GivenUp => texts.being_removed,
-            VolumeState::LeftOver => texts.left_over,
+            VolumeState::LeftOver => texts.orphaned,
         };
         let used = volume.used_bytes.map_or_else(|| "?".into(), size);
         add!(
@@ -44,7 +44,7 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
                 method: "DELETE",
                 path: format!("/v1/bramble/volumes/{}", UrlPart(&volume.id)),
                 body: String::new(),
-                confirm: Some(format!("{}: {}", volume.id, texts.remove_volume_asks)),
+                confirm: Some(format!("{}: {}", volume.id, texts.confirm_remove_volume)),
             };
             add!(html, "{remove}");
         }

@@ -126,7 +126,7 @@ mod tests {
     async fn serve_once(response: &'static str) -> (SocketAddr, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let served = tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") {
@@ -135,7 +135,7 @@ mod tests {
             stream.write_all(response.as_bytes()).await.unwrap();
             String::from_utf8(request).unwrap()
         });
-        (address, served)
+        (address, server)
     }
 
     #[tokio::test]
@@ -155,10 +155,10 @@ mod tests {
             ("", false, ProbeOutcome::Failure),
         ];
         for (response, ignore_1xx, expected) in cases {
-            let (address, served) = serve_once(response).await;
+            let (address, server) = serve_once(response).await;
             let target = HttpTarget { address, tls: false, path: "/up".into() };
             assert_eq!(http(&target, ignore_1xx).await.probed, expected, "{response:?}");
-            let request = served.await.unwrap();
+            let request = server.await.unwrap();
             assert!(request.starts_with("GET /up HTTP/1.1\r\n"), "{request}");
             assert!(request.contains(&format!("Host: {address}\r\n")), "{request}");
         }
@@ -183,12 +183,12 @@ mod tests {
     async fn https_to_a_plain_server_is_a_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let served = tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
         });
         let target = HttpTarget { address, tls: true, path: "/".into() };
         assert_eq!(http(&target, false).await.probed, ProbeOutcome::Failure);
-        served.await.unwrap();
+        server.await.unwrap();
     }
 }

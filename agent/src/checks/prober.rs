@@ -108,8 +108,8 @@ impl<P: CommandRunner> Prober<P> {
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
-            let late = || Outcome::failure(format!("no response within {timeout} ms"));
-            let outcome = outcome.unwrap_or_else(late);
+            let timed_out = || Outcome::failure(format!("no response within {timeout} ms"));
+            let outcome = outcome.unwrap_or_else(timed_out);
             early &= outcome.probed != ProbeOutcome::Success;
             // Early probes do not count as failures; only scheduled probes do.
             if early && at < due {
@@ -136,11 +136,11 @@ impl<P: CommandRunner> Prober<P> {
             if self.results.send(ProbeResult::Readiness(index, result)).await.is_err() || ready {
                 return;
             }
-            let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
+            let (period, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
             tokio::time::sleep(if early {
-                usual.min(early_probe_delay(started_at))
+                period.min(early_probe_delay(started_at))
             } else {
-                usual
+                period
             })
             .await;
         }
@@ -224,12 +224,12 @@ mod tests {
 
     #[test]
     fn the_first_probe_comes_soon() {
-        let of = |kind, interval_ms, delay_ms| {
+        let first_delay = |kind, interval_ms, delay_ms| {
             initial_delay(&HealthCheck { interval_ms, delay_ms, ..check(kind) }).as_millis()
         };
-        assert_eq!(of(HealthCheckKind::Http, 60_000, 15_000), 5_000);
-        assert_eq!(of(HealthCheckKind::Tcp, 1_000, 15_000), 1_000);
-        assert_eq!(of(HealthCheckKind::MesosHttp, 1_000, 15_000), 15_000);
-        assert_eq!(of(HealthCheckKind::Command, 1_000, 0), 0);
+        assert_eq!(first_delay(HealthCheckKind::Http, 60_000, 15_000), 5_000);
+        assert_eq!(first_delay(HealthCheckKind::Tcp, 1_000, 15_000), 1_000);
+        assert_eq!(first_delay(HealthCheckKind::MesosHttp, 1_000, 15_000), 15_000);
+        assert_eq!(first_delay(HealthCheckKind::Command, 1_000, 0), 0);
     }
 }

@@ -96,10 +96,10 @@ mod tests {
             ("", None),
         ];
         for (bytes, expected) in cases {
-            let found = parse(bytes.as_bytes());
-            let found =
-                found.as_ref().map(|a| (a.status, a.content_type.as_str(), a.body.as_str()));
-            assert_eq!(found, expected, "{bytes:?}");
+            let parsed = parse(bytes.as_bytes());
+            let parsed =
+                parsed.as_ref().map(|a| (a.status, a.content_type.as_str(), a.body.as_str()));
+            assert_eq!(parsed, expected, "{bytes:?}");
         }
         assert_eq!(parse(long.as_bytes()).unwrap().body.len(), BODY_BYTES_MAX);
     }

@@ -92,12 +92,12 @@ fn own_address(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAdd
 }
 
 fn address_of(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr> {
-    let inside = match &spec.network {
+    let mapping = match &spec.network {
         TaskNetwork::Host => None,
         // An unpublished port is treated as a container port.
         TaskNetwork::Bridge(published) => published.iter().find(|p| p.host_port == port),
     };
-    own_address(inside.map_or(port, |p| p.container_port), spec, ip)
+    own_address(mapping.map_or(port, |p| p.container_port), spec, ip)
 }
 
 fn request_path(path: Option<&str>) -> String {
@@ -119,26 +119,26 @@ mod tests {
         let bridge = TaskSpec { network: TaskNetwork::Bridge(vec![published]), ..host.clone() };
         // Three mappings, of which the second is published.
         let mixed = TaskSpec { check_ports: vec![5000, 80, 31_001], ..bridge.clone() };
-        let with =
+        let tcp_check =
             |port_index, port| HealthCheck { port_index, port, ..check(HealthCheckKind::Tcp) };
         let cases = [
-            ("index", &host, with(Some(1), None), Some("127.0.0.1:31002")),
-            ("no index", &host, with(None, None), Some("127.0.0.1:31001")),
-            ("beyond the ports", &host, with(Some(2), None), None),
-            ("a port of its own", &host, with(None, Some(99)), Some("127.0.0.1:99")),
-            ("port wins over index", &host, with(Some(1), Some(99)), Some("127.0.0.1:99")),
-            ("published", &bridge, with(Some(0), None), Some("172.30.0.2:80")),
-            ("published by number", &bridge, with(None, Some(31_001)), Some("172.30.0.2:80")),
-            ("the container's own", &bridge, with(None, Some(8080)), Some("172.30.0.2:8080")),
-            ("not published", &mixed, with(Some(0), None), Some("172.30.0.2:5000")),
-            ("published among others", &mixed, with(Some(1), None), Some("172.30.0.2:80")),
-            ("as another's host port", &mixed, with(Some(2), None), Some("172.30.0.2:31001")),
+            ("index", &host, tcp_check(Some(1), None), Some("127.0.0.1:31002")),
+            ("no index", &host, tcp_check(None, None), Some("127.0.0.1:31001")),
+            ("beyond the ports", &host, tcp_check(Some(2), None), None),
+            ("a port of its own", &host, tcp_check(None, Some(99)), Some("127.0.0.1:99")),
+            ("port wins over index", &host, tcp_check(Some(1), Some(99)), Some("127.0.0.1:99")),
+            ("published", &bridge, tcp_check(Some(0), None), Some("172.30.0.2:80")),
+            ("published by number", &bridge, tcp_check(None, Some(31_001)), Some("172.30.0.2:80")),
+            ("the container's own", &bridge, tcp_check(None, Some(8080)), Some("172.30.0.2:8080")),
+            ("not published", &mixed, tcp_check(Some(0), None), Some("172.30.0.2:5000")),
+            ("published among others", &mixed, tcp_check(Some(1), None), Some("172.30.0.2:80")),
+            ("as another's host port", &mixed, tcp_check(Some(2), None), Some("172.30.0.2:31001")),
         ];
         for (name, spec, check, expected) in cases {
             let expected = expected.map(|text| Target::Tcp(text.parse().unwrap()));
             assert_eq!(target(&check, spec, Some("172.30.0.2")), expected, "{name}");
         }
-        assert_eq!(target(&with(Some(0), None), &bridge, None), None, "an address is needed");
+        assert_eq!(target(&tcp_check(Some(0), None), &bridge, None), None, "an address is needed");
     }
 
     #[test]

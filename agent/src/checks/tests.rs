@@ -23,12 +23,12 @@ fn health(index: usize, probed: ProbeOutcome) -> ProbeResult {
 /// The task's health, plus `alive` and the consecutive failure count of each check.
 type HealthSummary = (Option<bool>, Vec<(Option<bool>, u32)>);
 
-fn summarize(verdict: Option<CheckEvent>) -> Option<HealthSummary> {
-    match verdict? {
+fn summarize(event: Option<CheckEvent>) -> Option<HealthSummary> {
+    match event? {
         CheckEvent::Kill => Some((None, vec![])),
         CheckEvent::Changed { healthy, probes } => {
-            let each = probes.health.iter().map(|h| (h.alive, h.consecutive_failures));
-            Some((healthy, each.collect()))
+            let per_check = probes.health.iter().map(|h| (h.alive, h.consecutive_failures));
+            Some((healthy, per_check.collect()))
         }
     }
 }
@@ -80,10 +80,10 @@ fn readiness_and_generic_checks_report_transitions() {
         (readiness_result(true, 200, "up"), true),
     ];
     let mut last = ProbeReport::default();
-    for (step, (found, expect_report)) in steps.into_iter().enumerate() {
-        let verdict = checks.count(found, 0);
-        assert_eq!(verdict.is_some(), expect_report, "step {step}");
-        if let Some(CheckEvent::Changed { healthy, probes }) = verdict {
+    for (step, (result, expect_report)) in steps.into_iter().enumerate() {
+        let event = checks.count(result, 0);
+        assert_eq!(event.is_some(), expect_report, "step {step}");
+        if let Some(CheckEvent::Changed { healthy, probes }) = event {
             assert_eq!(healthy, None, "readiness is not health");
             last = probes;
         }

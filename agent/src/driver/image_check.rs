@@ -52,8 +52,8 @@ fn quoted(arg: &str) -> String {
 
 /// Writes a check into the task's run directory.
 pub(super) fn save(task_dir: &Path, check: &HealthCheck) {
-    let written = serde_json::to_vec(check).map_err(std::io::Error::other);
-    if let Err(error) = written.and_then(|text| std::fs::write(file_path(task_dir), text)) {
+    let json = serde_json::to_vec(check).map_err(std::io::Error::other);
+    if let Err(error) = json.and_then(|text| std::fs::write(file_path(task_dir), text)) {
         tracing::warn!(%error, "failed to save the image's health check; it will be lost if the agent restarts");
     }
 }
@@ -88,10 +88,10 @@ mod tests {
             (&[], None),
         ];
         for (test, want) in rows {
-            let found = from_image(&config(test), &spec);
-            assert_eq!(found.as_ref().and_then(|found| found.command.as_deref()), want);
+            let parsed = from_image(&config(test), &spec);
+            assert_eq!(parsed.as_ref().and_then(|parsed| parsed.command.as_deref()), want);
             assert!(
-                found.is_none_or(|f| f.interval_ms == 5_000 && f.max_consecutive_failures == 0)
+                parsed.is_none_or(|f| f.interval_ms == 5_000 && f.max_consecutive_failures == 0)
             );
         }
         let shell = config(&["CMD-SHELL", "true"]);

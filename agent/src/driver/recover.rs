@@ -32,26 +32,26 @@ pub(super) async fn recover(
         Vec::new()
     });
     let inspections = ids.into_iter().map(|id| async {
-        let left = inspect(driver, &id).await;
-        (TaskId::new(id), left)
+        let recovered = inspect(driver, &id).await;
+        (TaskId::new(id), recovered)
     });
-    let left = join_all(inspections).await;
+    let recovered = join_all(inspections).await;
     let owners = owners(assignments);
     // The network belongs to the task's assignment, or to the assignment of its pod.
     let owner = |id: &TaskId| owners.get(id).copied().or(assignments.get(id)).map(Arc::as_ref);
-    let mut addresses = adopt_networks(driver, owner, &left).await;
-    let mut found = BTreeMap::new();
-    for (task_id, left) in left {
-        let what = match left {
+    let mut addresses = adopt_networks(driver, owner, &recovered).await;
+    let mut tasks = BTreeMap::new();
+    for (task_id, recovered) in recovered {
+        let task = match recovered {
             RecoveredState::Live(handle) => {
                 adopt_live(driver, owner(&task_id), &task_id, handle, &mut addresses).await
             }
             RecoveredState::Ended(record) => RecoveredTask::Exited(ContainerExit::Exited(record)),
             RecoveredState::Dead => RecoveredTask::Dead,
         };
-        found.insert(task_id, what);
+        tasks.insert(task_id, task);
     }
-    assemble(assignments, found)
+    assemble(assignments, tasks)
 }
 
 async fn inspect(driver: &ContainerDriver, id: &str) -> RecoveredState {
@@ -75,11 +75,11 @@ async fn inspect(driver: &ContainerDriver, id: &str) -> RecoveredState {
 async fn adopt_networks<'a>(
     driver: &ContainerDriver,
     owner: impl Fn(&TaskId) -> Option<&'a Assignment>,
-    left: &[(TaskId, RecoveredState)],
+    recovered: &[(TaskId, RecoveredState)],
 ) -> Addresses {
     let mut addresses = Addresses::new();
-    for (task_id, left) in left {
-        let RecoveredState::Live(handle) = left else { continue };
+    for (task_id, recovered) in recovered {
+        let RecoveredState::Live(handle) = recovered else { continue };
         let Some(owner) = owner(task_id) else { continue };
         let Some(ports) = bridge_ports(owner) else { continue };
         if addresses.contains_key(&owner.task_id) {
@@ -137,6 +137,6 @@ async fn adopt_live(
     if created { RecoveredTask::Created(container) } else { RecoveredTask::Running(container) }
 }
 
-fn log_network_error(task_id: &TaskId, error: &NetworkError, what: &'static str) {
-    tracing::warn!(%task_id, error = chain(error), "{what}");
+fn log_network_error(task_id: &TaskId, error: &NetworkError, message: &'static str) {
+    tracing::warn!(%task_id, error = chain(error), "{message}");
 }

@@ -59,8 +59,8 @@ pub fn create(
     chown_sandbox(&spec.sandbox, &identity);
     rootfs::restore_directory_owners(&root, &spec.owners);
     let mut seeded = Vec::new();
-    for (directory, inside) in &spec.seeds {
-        let filled = seed::fill(&root, Path::new(inside), Path::new(directory));
+    for (directory, container_path) in &spec.seeds {
+        let filled = seed::fill(&root, Path::new(container_path), Path::new(directory));
         if filled.map_err(|source| ExecutorError::Write { path: directory.into(), source })? {
             seeded.push(directory);
         }

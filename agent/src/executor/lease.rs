@@ -72,8 +72,8 @@ mod tests {
     use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
     fn fires(lease: &Lease, within_ms: u16) -> bool {
-        let mut watched = [PollFd::new(lease.descriptor(), PollFlags::POLLIN)];
-        poll(&mut watched, PollTimeout::from(within_ms)).expect("polls") > 0
+        let mut poll_fds = [PollFd::new(lease.descriptor(), PollFlags::POLLIN)];
+        poll(&mut poll_fds, PollTimeout::from(within_ms)).expect("polls") > 0
     }
 
     #[test]
@@ -89,8 +89,10 @@ mod tests {
         let mut lease = Lease::open().expect("opens");
         lease.extend(uptime_ms() + lease::LEASE_GRACE_MS + 300);
         assert!(fires(&lease, 20_000), "time to ask");
-        let left = lease.due().expect("due");
-        assert!(left > Duration::ZERO && left <= Duration::from_millis(lease::LEASE_GRACE_MS));
+        let remaining = lease.due().expect("due");
+        assert!(
+            remaining > Duration::ZERO && remaining <= Duration::from_millis(lease::LEASE_GRACE_MS)
+        );
         lease.extend(uptime_ms() + 3_600_000);
         assert!(lease.is_expired() && !lease.may_start());
         assert!(fires(&lease, 20_000), "time to kill");

@@ -46,10 +46,10 @@ mod tests {
 
     #[test]
     fn only_the_very_process_is_joined() {
-        let me = process::key_of(std::process::id() as i32).expect("this process runs");
-        let imposter = ProcessKey { start_ticks: me.start_ticks + 1, ..me };
+        let self_key = process::key_of(std::process::id() as i32).expect("this process runs");
+        let imposter = ProcessKey { start_ticks: self_key.start_ticks + 1, ..self_key };
         assert!(matches!(Network::open(imposter), Err(ExecutorError::NetworkGone { .. })));
-        let network = Network::open(me).expect("this process has a network");
+        let network = Network::open(self_key).expect("this process has a network");
         let kinds = json!([{ "type": "pid" }, { "type": "network" }]);
         let mut config = json!({ "linux": { "namespaces": kinds } });
         network.apply_to(&mut config);

@@ -23,8 +23,8 @@ const ACCOUNTS_BYTES_MAX: u64 = 1024 * 1024;
 pub fn mount_root(rootfs: &RootFs, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
     match rootfs {
         RootFs::Directory { path } => Ok(PathBuf::from(path)),
-        RootFs::Overlay { layers, upper, work, mountpoint } => {
-            mount_overlay(layers, upper, work, mountpoint, task_dir)?;
+        RootFs::Overlay { layers, upper, work: work_dir, mountpoint } => {
+            mount_overlay(layers, upper, work_dir, mountpoint, task_dir)?;
             Ok(PathBuf::from(mountpoint))
         }
     }
@@ -43,19 +43,20 @@ pub fn unmount_root(rootfs: &RootFs) {
 fn mount_overlay(
     layers: &[String],
     upper: &str,
-    work: &str,
+    work_dir: &str,
     mountpoint: &str,
     task_dir: &Path,
 ) -> Result<(), ExecutorError> {
     let names = task_dir.join("l");
-    for dir in [names.as_path(), Path::new(upper), Path::new(work), Path::new(mountpoint)] {
+    for dir in [names.as_path(), Path::new(upper), Path::new(work_dir), Path::new(mountpoint)] {
         fs::create_dir_all(dir).map_err(|source| write_error(dir, source))?;
     }
     // This directory becomes the container's `/`, which every user must be able to read.
-    let open = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(upper, open).map_err(|source| write_error(Path::new(upper), source))?;
+    let permissions = fs::Permissions::from_mode(0o755);
+    fs::set_permissions(upper, permissions)
+        .map_err(|source| write_error(Path::new(upper), source))?;
     let numbered: Vec<String> = (0..layers.len()).map(|n| format!("{n:x}")).collect();
-    let targets = layers.iter().map(String::as_str).chain([upper, work]);
+    let targets = layers.iter().map(String::as_str).chain([upper, work_dir]);
     let links = numbered.iter().map(String::as_str).chain(["u", "w"]);
     for (target, link) in targets.zip(links) {
         let link = names.join(link);
@@ -67,7 +68,7 @@ fn mount_overlay(
         mountpoint: mountpoint.to_string(),
         source,
     };
-    let home = PathBuf::from("/");
+    let root_dir = PathBuf::from("/");
     nix::unistd::chdir(&names).map_err(failed)?;
     // `volatile` skips the final sync to the SD card, since the upper layer is removed with the
     // task. Kernels before 5.10 do not support the option.
@@ -75,7 +76,7 @@ fn mount_overlay(
         nix::Error::EINVAL => overlay(&base, mountpoint),
         other => Err(other),
     });
-    nix::unistd::chdir(&home).map_err(failed)?;
+    nix::unistd::chdir(&root_dir).map_err(failed)?;
     mounted.map_err(failed)
 }
 

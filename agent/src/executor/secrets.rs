@@ -111,10 +111,12 @@ fn mount_tmpfs(dir: &Path, bytes: usize) -> Result<(), ExecutorError> {
         .map_err(|source| ExecutorError::Write { path: dir.to_path_buf(), source })?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = format!("mode=0700,size={bytes}");
-    let with = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
+    let mount_with = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
     // Kernels before 6.4 cannot keep a tmpfs out of swap.
-    with(&format!("{options},noswap"))
-        .or_else(|error| if error == nix::Error::EINVAL { with(&options) } else { Err(error) })
+    mount_with(&format!("{options},noswap"))
+        .or_else(
+            |error| if error == nix::Error::EINVAL { mount_with(&options) } else { Err(error) },
+        )
         .map_err(|source| ExecutorError::Process {
             step: "failed to mount a tmpfs for secrets",
             source,

@@ -13,22 +13,22 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// The disk is full or an I/O error occurs.
-pub fn fill(root: &Path, inside: &Path, directory: &Path) -> io::Result<bool> {
+pub fn fill(root: &Path, container_path: &Path, directory: &Path) -> io::Result<bool> {
     fs::create_dir_all(directory)?;
     if fs::read_dir(directory)?.next().is_some() {
         return Ok(true);
     }
-    let Ok(source) = rootfs::directory_in_root(root, inside) else { return Ok(false) };
+    let Ok(source) = rootfs::directory_in_root(root, container_path) else { return Ok(false) };
     // Read through the descriptor, so that a symlink in the image cannot redirect the copy.
     let source = PathBuf::from(format!("/proc/self/fd/{}", source.as_raw_fd()));
-    let mut left = vec![(source.clone(), directory.to_path_buf())];
-    while let Some((from, to)) = left.pop() {
+    let mut pending = vec![(source.clone(), directory.to_path_buf())];
+    while let Some((from, to)) = pending.pop() {
         for entry in fs::read_dir(&from)? {
             let entry = entry?;
             let (metadata, target) = (entry.metadata()?, to.join(entry.file_name()));
             if metadata.is_dir() {
                 fs::create_dir(&target)?;
-                left.push((entry.path(), target.clone()));
+                pending.push((entry.path(), target.clone()));
             } else if metadata.is_symlink() {
                 symlink(fs::read_link(entry.path())?, &target)?;
             } else if metadata.is_file() {

@@ -127,27 +127,27 @@ impl<'a> Service<'a> {
     }
 
     fn wait(&self) -> Result<Ready, ExecutorError> {
-        let mut watched: Vec<PollFd<'_>> =
+        let mut poll_fds: Vec<PollFd<'_>> =
             vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
         let pipes = self.streams.iter().filter_map(|s| s.pipe.as_ref());
-        watched.extend(pipes.map(|p| PollFd::new(p.as_fd(), PollFlags::POLLIN)));
+        poll_fds.extend(pipes.map(|p| PollFd::new(p.as_fd(), PollFlags::POLLIN)));
         // This descriptor only wakes the poll; every iteration checks the lease. The lease is not
         // enforced until the container runs.
         let lease = self.lease.as_ref().filter(|_| self.running);
-        watched.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
-        watched.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
+        poll_fds.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
+        poll_fds.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
         let timeout = match self.stop.as_ref().and_then(Stop::next_poll) {
             // Round up, or poll would spin during the last fraction of a millisecond.
-            Some(left) => {
-                PollTimeout::try_from(left.as_millis() as u32 + 1).unwrap_or(PollTimeout::MAX)
+            Some(remaining) => {
+                PollTimeout::try_from(remaining.as_millis() as u32 + 1).unwrap_or(PollTimeout::MAX)
             }
             None => PollTimeout::NONE,
         };
-        match poll(&mut watched, timeout) {
+        match poll(&mut poll_fds, timeout) {
             Ok(_) | Err(nix::Error::EINTR) => {}
             Err(source) => return Err(ExecutorError::Process { step: "poll failed", source }),
         }
-        let mut hit = watched.iter().map(|fd| fd.any().unwrap_or(true));
+        let mut hit = poll_fds.iter().map(|fd| fd.any().unwrap_or(true));
         let signal = hit.next().unwrap_or(false);
         let streams = self.streams.each_ref().map(|s| s.pipe.is_some() && hit.next() == Some(true));
         let _woken = lease.and_then(|_| hit.next());

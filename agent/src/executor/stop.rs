@@ -66,8 +66,8 @@ impl Stop {
         if self.killed {
             return;
         }
-        let over = Instant::now() >= self.deadline;
-        if over || !self.awaited.iter().any(|key| process::is_alive(*key)) {
+        let expired = Instant::now() >= self.deadline;
+        if expired || !self.awaited.iter().any(|key| process::is_alive(*key)) {
             // No need to wait here: the event loop detects init's exit and drains the output.
             let _gone = process::kill(target.init);
             target.cgroup.kill_once();
@@ -78,8 +78,8 @@ impl Stop {
     /// Returns the time until the next [`Stop::poll`], or `None` once the container has been
     /// killed.
     pub fn next_poll(&self) -> Option<Duration> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        (!self.killed).then(|| left.min(POLL_INTERVAL))
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        (!self.killed).then(|| remaining.min(POLL_INTERVAL))
     }
 }
 
@@ -88,16 +88,16 @@ impl Stop {
 /// of a grace period.
 fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
     let handled = |pid: &i32| process::handling(*pid, signal);
-    let mut found: Vec<i32> =
+    let mut handler_pids: Vec<i32> =
         pids.iter().copied().filter(|p| handled(p) != SignalHandling::Unhandled).collect();
     for _ in 1..BLOCKED_CHECKS {
-        if found.iter().all(|pid| handled(pid) == SignalHandling::Caught) {
+        if handler_pids.iter().all(|pid| handled(pid) == SignalHandling::Caught) {
             break;
         }
         sleep(BLOCKED_CHECK_INTERVAL);
-        found.retain(|pid| handled(pid) != SignalHandling::Unhandled);
+        handler_pids.retain(|pid| handled(pid) != SignalHandling::Unhandled);
     }
-    found.into_iter().filter_map(process::key_of).collect()
+    handler_pids.into_iter().filter_map(process::key_of).collect()
 }
 
 fn after(grace: Duration) -> Instant {

@@ -42,7 +42,7 @@ pub fn resolve(
     group: &str,
 ) -> Result<Identity, UserError> {
     let text = user.filter(|u| !u.is_empty()).unwrap_or("0");
-    let (user, wanted_group) = match text.split_once(':') {
+    let (user, group_spec) = match text.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|g| !g.is_empty())),
         None => (text, None),
     };
@@ -57,7 +57,7 @@ pub fn resolve(
         (None, None) => return Err(UserError::NoUser(user.to_string())),
     };
     let mut groups = Vec::new();
-    match wanted_group {
+    match group_spec {
         Some(group_name) => gid = group_id(group_name, group)?,
         None => {
             if let Some(line) = &line {

@@ -93,8 +93,8 @@ pub struct Fetcher {
 /// or symlink with either name would lose the task's output.
 fn check_log_files(sandbox: &Path) -> Result<(), FetchFailure> {
     for name in ["stdout", "stderr"] {
-        let found = std::fs::symlink_metadata(sandbox.join(name));
-        if found.is_ok_and(|found| !found.is_file()) {
+        let metadata = std::fs::symlink_metadata(sandbox.join(name));
+        if metadata.is_ok_and(|metadata| !metadata.is_file()) {
             return Err(FetchFailure::ReservedLogPath(name));
         }
     }
@@ -149,12 +149,12 @@ impl Fetcher {
             Some(name) => name,
             None => source.file_name()?,
         };
-        let (from, then, executable) = match &source {
+        let (from, disposition, executable) = match &source {
             Source::Http(url) => {
                 let staged = self.download(url, artifact, progress).await?;
                 // The task must not be able to write to a file that the cache also holds.
-                let then = if artifact.cache { Then::Kept } else { Then::Moved };
-                (Origin::Staged(staged), then, artifact.executable)
+                let disposition = if artifact.cache { Then::Kept } else { Then::Moved };
+                (Origin::Staged(staged), disposition, artifact.executable)
             }
             Source::File(path) => {
                 let executable = self.check_host_file(path)?;
@@ -172,7 +172,7 @@ impl Fetcher {
                 extract::extract(from.path(), archive_format, &sandbox, stop)?;
             }
             if keep_archive {
-                extract::place(from.path(), then, &sandbox, &name, mode)?;
+                extract::place(from.path(), disposition, &sandbox, &name, mode)?;
             }
             check_log_files(&sandbox)
         })
@@ -185,16 +185,16 @@ impl Fetcher {
         if !self.allow_files {
             return Err(FetchFailure::FilesNotAllowed);
         }
-        let found = std::fs::metadata(path)
+        let metadata = std::fs::metadata(path)
             .map_err(|source| FetchFailure::Read { path: path.into(), source })?;
-        if !found.is_file() {
+        if !metadata.is_file() {
             return Err(FetchFailure::NotRegular(path.into()));
         }
         let limit_bytes = self.limit()?;
-        if found.len() > limit_bytes {
+        if metadata.len() > limit_bytes {
             return Err(FetchFailure::TooLarge { limit_bytes });
         }
-        Ok(found.permissions().mode() & ANY_EXECUTE_BIT != 0)
+        Ok(metadata.permissions().mode() & ANY_EXECUTE_BIT != 0)
     }
 
     async fn download(
@@ -259,8 +259,10 @@ async fn blocking(
     work: impl FnOnce(&staging::Stop) -> Result<(), FetchFailure> + Send + 'static,
 ) -> Result<(), FetchFailure> {
     let stop = StopOnDrop::default();
-    let theirs = stop.flag();
-    tokio::task::spawn_blocking(move || work(&theirs)).await.unwrap_or(Err(FetchFailure::Cancelled))
+    let stop_flag = stop.flag();
+    tokio::task::spawn_blocking(move || work(&stop_flag))
+        .await
+        .unwrap_or(Err(FetchFailure::Cancelled))
 }
 
 #[cfg(test)]

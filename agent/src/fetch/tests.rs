@@ -142,8 +142,8 @@ async fn a_cached_file_is_downloaded_once() {
     let lab = Fixture::new(false);
     let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{at}{path}")) };
     let second = Fetch { dest_path: Some("second".into()), ..cached("/file") };
-    let (first, two) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
-    assert_eq!((first, two), (Ok(()), Ok(())));
+    let (first, second_result) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
+    assert_eq!((first, second_result), (Ok(()), Ok(())));
     // When a task writes to its file, the cached file does not change.
     std::fs::write(lab.sandbox().join("file"), "changed").unwrap();
     lab.fetch(cached("/file")).await.unwrap();

@@ -44,8 +44,8 @@ impl GatewayCache {
 
     /// Saves the table and certificates for the next start.
     pub fn save(&self, table: &ServiceTable, certificates: &BTreeMap<String, Secret>) {
-        let written = codec::to_bytes(table).map_err(io::Error::other);
-        if let Err(error) = written.and_then(|bytes| self.replace(TABLE_FILE, &bytes)) {
+        let encoded = codec::to_bytes(table).map_err(io::Error::other);
+        if let Err(error) = encoded.and_then(|bytes| self.replace(TABLE_FILE, &bytes)) {
             tracing::warn!(%error, "failed to save the service table");
         }
         let bytes = codec::to_bytes(certificates).map_err(io::Error::other);

@@ -86,8 +86,8 @@ impl Hardware {
 
     /// Merges in an earlier reading: retains conditions that were only visible then, and the old
     /// temperature if the change is small.
-    fn merged_with(mut self, earlier: &Hardware) -> Self {
-        let (now, before) = (&mut self.vitals, &earlier.vitals);
+    fn merged_with(mut self, previous: &Hardware) -> Self {
+        let (now, before) = (&mut self.vitals, &previous.vitals);
         for (now, before) in
             [(&mut now.undervoltage, before.undervoltage), (&mut now.throttled, before.throttled)]
         {
@@ -163,10 +163,10 @@ impl HardwareWatcher {
                 break;
             }
             tokio::time::sleep(SETTLE_DELAY).await;
-            let Some(again) = self.read().await else { return };
-            let settled = again.devices == reading.devices;
-            reading = again;
-            if settled {
+            let Some(next_reading) = self.read().await else { return };
+            let stable = next_reading.devices == reading.devices;
+            reading = next_reading;
+            if stable {
                 break;
             }
         }

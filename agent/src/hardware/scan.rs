@@ -48,7 +48,8 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     }
     // Skip ports that belong to a USB device, because the whole device is assigned to one task.
     let is_onboard = |path: &PathBuf| {
-        path.canonicalize().is_ok_and(|real| !on_usb.iter().any(|usb| real.starts_with(usb)))
+        path.canonicalize()
+            .is_ok_and(|canonical| !on_usb.iter().any(|usb| canonical.starts_with(usb)))
     };
     let consoles = sysfs.text("class/tty/console/active").unwrap_or_default();
     let consoles: Vec<&str> = consoles.split_whitespace().collect();
@@ -103,8 +104,8 @@ fn usb(path: &Path) -> Option<Device> {
     // that had it open has lost its handle.
     let devnum: u32 = number(&path.join("devnum")).unwrap_or(0);
     let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&numbers), name(path));
-    let offered = OfferedDevice { key, ids, shared: false, in_use: false };
-    (!nodes.is_empty()).then_some(Device { offered, nodes })
+    let offered_device = OfferedDevice { key, ids, shared: false, in_use: false };
+    (!nodes.is_empty()).then_some(Device { offered: offered_device, nodes })
 }
 
 /// Reads an onboard port, bus or chip. Its number depends on driver load order, but its hardware
@@ -120,8 +121,9 @@ fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option
 
 /// Returns the path component that names memory-mapped hardware, in device tree style.
 fn hardware_name(path: &Path) -> Option<String> {
-    let real = path.canonicalize().ok()?;
-    let parts: Vec<String> = real.iter().map(|part| part.to_string_lossy().into_owned()).collect();
+    let canonical = path.canonicalize().ok()?;
+    let parts: Vec<String> =
+        canonical.iter().map(|part| part.to_string_lossy().into_owned()).collect();
     let is_name = |part: &&String| {
         let (address, kind) = part.split_once('.').unwrap_or_default();
         let hex = address.len() >= 4 && address.bytes().all(|b| b.is_ascii_hexdigit());
@@ -159,8 +161,8 @@ fn node(directory: &Path) -> Option<DeviceNode> {
     let (major, minor) = numbers.split_once(':')?;
     let uevent = text(&directory.join("uevent"))?;
     let name = uevent.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
-    let good = |part: &str| !["", ".", ".."].contains(&part);
-    if !name.split('/').all(good) || !is_label_safe(name) {
+    let is_valid = |part: &str| !["", ".", ".."].contains(&part);
+    if !name.split('/').all(is_valid) || !is_label_safe(name) {
         return None;
     }
     Some(DeviceNode { name: name.into(), major: major.parse().ok()?, minor: minor.parse().ok()? })
@@ -183,6 +185,6 @@ fn rank(name: &str) -> u8 {
 
 /// Returns whether the text can be used in a label.
 fn is_label_safe(text: &str) -> bool {
-    let fits = !text.is_empty() && text.len() <= 64;
-    fits && text.chars().all(|c| c.is_ascii_graphic() && !",=".contains(c))
+    let valid_length = !text.is_empty() && text.len() <= 64;
+    valid_length && text.chars().all(|c| c.is_ascii_graphic() && !",=".contains(c))
 }

@@ -29,8 +29,8 @@ impl Sysfs {
 /// Returns the subdirectories and symlinks of a directory, sorted by name. Symlinks in sysfs always
 /// point to directories, so they need no extra stat.
 pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
-    let Ok(found) = std::fs::read_dir(directory) else { return Vec::new() };
-    let listed = found.flatten().take(ENTRIES_MAX);
+    let Ok(dir_entries) = std::fs::read_dir(directory) else { return Vec::new() };
+    let listed = dir_entries.flatten().take(ENTRIES_MAX);
     let listed = listed.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_file()));
     let mut paths: Vec<PathBuf> = listed.map(|entry| entry.path()).collect();
     paths.sort();

@@ -57,9 +57,13 @@ fn add_usb_serial(tree: &FakeSysfs, port: &str, serial: &str) {
 fn a_usb_device_is_detected_with_its_device_nodes() {
     let tree = FakeSysfs::new();
     add_usb_serial(&tree, "1-1.4", "AB01");
-    let found = tree.read().devices;
-    assert_eq!(found.len(), 1, "the hub and the serial port are not separate devices: {found:?}");
-    let Device { offered, nodes } = &found[0];
+    let devices = tree.read().devices;
+    assert_eq!(
+        devices.len(),
+        1,
+        "the hub and the serial port are not separate devices: {devices:?}"
+    );
+    let Device { offered, nodes } = &devices[0];
     assert_eq!(offered.key, "usb:10c4:ea60:AB01@1-1.4#4");
     assert_eq!(offered.ids, ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01"]);
     assert!(!offered.shared && !offered.in_use);
@@ -123,8 +127,8 @@ fn onboard_devices_are_identified_by_number_and_by_address() {
     ]);
     tree.link("class/i2c-dev/i2c-1", bus);
     tree.link("bus/gpio/devices/gpiochip0", chip);
-    let found = tree.read().devices;
-    let ids: Vec<(Vec<&str>, bool)> = found
+    let devices = tree.read().devices;
+    let ids: Vec<(Vec<&str>, bool)> = devices
         .iter()
         .map(|d| (d.offered.ids.iter().map(String::as_str).collect(), d.offered.shared))
         .collect();
@@ -170,9 +174,9 @@ fn a_pi_reports_undervoltage_and_throttling() {
         assert_eq!(vitals.undervoltage, Some(undervoltage), "{bits}");
         assert_eq!(vitals.throttled, Some(throttled), "{bits}");
     }
-    let nothing = FakeSysfs::new().read();
-    assert_eq!((nothing.vitals.undervoltage, nothing.vitals.throttled), (None, None));
-    assert_eq!(nothing.vitals.temperature_c, None);
+    let empty = FakeSysfs::new().read();
+    assert_eq!((empty.vitals.undervoltage, empty.vitals.throttled), (None, None));
+    assert_eq!(empty.vitals.temperature_c, None);
 }
 
 #[test]

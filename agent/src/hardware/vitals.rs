@@ -10,8 +10,8 @@ const PI_THROTTLED: &str = "devices/platform/soc/soc:firmware/get_throttled";
 /// condition has occurred since boot.
 const PI_UNDERVOLTAGE: u32 = 1 << 0;
 /// Frequency capped, throttled, soft temperature limit.
-const PI_SLOWED: u32 = 1 << 1 | 1 << 2 | 1 << 3;
-const PI_EARLIER_SHIFT: u32 = 16;
+const PI_THROTTLING_MASK: u32 = 1 << 1 | 1 << 2 | 1 << 3;
+const PI_SINCE_BOOT_SHIFT: u32 = 16;
 /// Name of the Pi's hwmon voltage driver in newer kernels.
 const PI_VOLTAGE_DRIVER: &str = "rpi_volt";
 /// Plausible sensor readings, in millidegrees Celsius.
@@ -33,8 +33,8 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
     let pi = sysfs
         .text(PI_THROTTLED)
         .and_then(|bits| u32::from_str_radix(bits.trim_start_matches("0x"), 16).ok());
-    let of_pi = |bits: u32| {
-        pi.map(|all| match (all & bits != 0, all >> PI_EARLIER_SHIFT & bits != 0) {
+    let pi_flag = |bits: u32| {
+        pi.map(|all| match (all & bits != 0, all >> PI_SINCE_BOOT_SHIFT & bits != 0) {
             (true, _) => Occurrence::Now,
             (false, true) => Occurrence::Earlier,
             (false, false) => Occurrence::Never,
@@ -42,8 +42,8 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
     };
     Vitals {
         temperature_c: temperature(sysfs),
-        undervoltage: of_pi(PI_UNDERVOLTAGE).or_else(|| voltage_alarm(sysfs)),
-        throttled: of_pi(PI_SLOWED).or_else(|| cpu_throttled(sysfs)),
+        undervoltage: pi_flag(PI_UNDERVOLTAGE).or_else(|| voltage_alarm(sysfs)),
+        throttled: pi_flag(PI_THROTTLING_MASK).or_else(|| cpu_throttled(sysfs)),
         wear_percent: wear(sysfs),
         written_gib: written(sysfs).map(|bytes| bytes / GIB),
         page_bytes: page_bytes(),
@@ -58,9 +58,9 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
 fn disk_left(data: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(data).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
-    let (left, all) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
+    let (available, all) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
     // Round down to a step, because every change is sent to the leader.
-    is_nearly_full(left, all).then(|| left / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
+    is_nearly_full(available, all).then(|| available / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
 }
 
 fn is_nearly_full(free_bytes: u64, total_bytes: u64) -> bool {
@@ -92,8 +92,8 @@ fn cpu_throttled(sysfs: &Sysfs) -> Option<Occurrence> {
     let count = |core: &Path| number::<u64>(&core.join("thermal_throttle/core_throttle_count"));
     let counts: Vec<u64> =
         sysfs.list("devices/system/cpu").iter().filter_map(|core| count(core)).collect();
-    let any = counts.iter().any(|count| *count > 0);
-    (!counts.is_empty()).then_some(if any { Occurrence::Earlier } else { Occurrence::Never })
+    let throttled = counts.iter().any(|count| *count > 0);
+    (!counts.is_empty()).then_some(if throttled { Occurrence::Earlier } else { Occurrence::Never })
 }
 
 /// Returns the wear of the most worn MMC device. Devices estimate wear in 10% steps, and the upper
@@ -113,7 +113,7 @@ fn wear(sysfs: &Sysfs) -> Option<u8> {
 
 pub(super) fn written(sysfs: &Sysfs) -> Option<u64> {
     let disks = sysfs.list("block").into_iter();
-    let disks = disks.filter(|disk| !NOT_DISKS.iter().any(|none| name(disk).starts_with(none)));
+    let disks = disks.filter(|disk| !NOT_DISKS.iter().any(|prefix| name(disk).starts_with(prefix)));
     // A disk with several names (mmcblk0boot0) has a counter for each.
     let sectors = |disk: &Path| text(&disk.join("stat"))?.split_whitespace().nth(6)?.parse().ok();
     let counts: Vec<u64> = disks.filter_map(|disk| sectors(&disk)).collect();

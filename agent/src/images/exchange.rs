@@ -115,7 +115,7 @@ impl QuerySession<'_> {
     pub fn take_unsent(&mut self) -> Vec<HolderQuery> {
         let pending = self.exchange.pending();
         let unasked =
-            pending.waiting.range(self.last_sent + 1..).map(|(_, (inquiry, _))| inquiry.clone());
+            pending.waiting.range(self.last_sent + 1..).map(|(_, (query, _))| query.clone());
         let unasked: Vec<HolderQuery> = unasked.collect();
         self.last_sent = pending.last;
         unasked
@@ -143,15 +143,15 @@ mod tests {
         let mut query = Box::pin(exchange.find_holders("x".into(), Some("d".into())));
         assert!(poll!(query.as_mut()).is_pending());
         changes.changed().await.unwrap();
-        let inquiry = first.take_unsent().remove(0);
-        assert_eq!((inquiry.reference.as_str(), inquiry.digest.as_deref()), ("x", Some("d")));
+        let unsent = first.take_unsent().remove(0);
+        assert_eq!((unsent.reference.as_str(), unsent.digest.as_deref()), ("x", Some("d")));
         assert!(first.take_unsent().is_empty(), "asked once per session");
         drop(first);
         let mut second = exchange.register_session();
-        assert_eq!(second.take_unsent(), std::slice::from_ref(&inquiry));
-        exchange.respond(inquiry.number, vec![]);
+        assert_eq!(second.take_unsent(), std::slice::from_ref(&unsent));
+        exchange.respond(unsent.number, vec![]);
         assert_eq!(query.await, Some(vec![]));
-        exchange.respond(inquiry.number, vec![]);
+        exchange.respond(unsent.number, vec![]);
 
         let mut dropped = Box::pin(exchange.find_holders("y".into(), None));
         assert!(poll!(dropped.as_mut()).is_pending());

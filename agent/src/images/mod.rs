@@ -270,9 +270,9 @@ impl Images {
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         let Some(neighbours) = self.peers.get() else { return Ok(false) };
-        let mut tried = FetchAttempts::default();
+        let mut attempts = FetchAttempts::default();
         let renewed =
-            neighbours.fetch(&self.store, reference, digests, &mut tried, progress).await?;
+            neighbours.fetch(&self.store, reference, digests, &mut attempts, progress).await?;
         self.publish_held().await;
         Ok(renewed)
     }
@@ -392,10 +392,10 @@ impl Images {
         if is_local && !force_pull {
             return Ok(());
         }
-        let mut tried = FetchAttempts::default();
+        let mut attempts = FetchAttempts::default();
         if !force_pull
             && let Some(neighbours) = self.peers.get()
-            && neighbours.fetch(&self.store, reference, &[], &mut tried, progress).await?
+            && neighbours.fetch(&self.store, reference, &[], &mut attempts, progress).await?
         {
             return Ok(());
         }
@@ -407,9 +407,11 @@ impl Images {
         }
         let Some(neighbours) = self.peers.get() else { return Err(error) };
         let fetched = match force_pull {
-            true => neighbours.fetch(&self.store, reference, &[], &mut tried, progress).await?,
+            true => neighbours.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
             false => {
-                neighbours.fetch_from_untried(&self.store, reference, &mut tried, progress).await?
+                neighbours
+                    .fetch_from_untried(&self.store, reference, &mut attempts, progress)
+                    .await?
             }
         };
         if fetched {
@@ -419,8 +421,10 @@ impl Images {
             }
             return Ok(());
         }
-        match tried.summary() {
-            Some(others) => Err(ImageError::Unavailable { registry: Box::new(error), others }),
+        match attempts.summary() {
+            Some(peer_failures) => {
+                Err(ImageError::Unavailable { registry: Box::new(error), others: peer_failures })
+            }
             None => Err(error),
         }
     }
@@ -487,7 +491,7 @@ async fn with_heartbeat<T>(
 
 /// Returns the images that other nodes can fetch from this node, newest first.
 fn held(store: &Store) -> Vec<HeldImage> {
-    let of = |image: Image| HeldImage {
+    let to_held_image = |image: Image| HeldImage {
         digests: [Some(image.digest), image.index_digest]
             .into_iter()
             .flatten()
@@ -496,7 +500,8 @@ fn held(store: &Store) -> Vec<HeldImage> {
         reference: image.reference,
         created_unix_s: image.created_unix_s,
     };
-    let mut images: Vec<HeldImage> = store.complete_images().into_iter().map(of).collect();
+    let mut images: Vec<HeldImage> =
+        store.complete_images().into_iter().map(to_held_image).collect();
     images.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
     images.truncate(HELD_IMAGES_MAX);
     images

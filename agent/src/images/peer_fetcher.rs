@@ -94,16 +94,17 @@ impl PeerFetcher {
     /// match one of them. Returns whether the image was fetched.
     ///
     /// # Errors
-    /// Only local failures are errors. Failures of other nodes are recorded in `tried`.
+    /// Only local failures are errors. Failures of other nodes are recorded in `attempts`.
     pub(super) async fn fetch(
         &self,
         store: &Arc<Store>,
         reference: &ImageReference,
         digests: &[String],
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        self.fetch_from(Candidates::FromLeader, store, (reference, digests), tried, progress).await
+        self.fetch_from(Candidates::FromLeader, store, (reference, digests), attempts, progress)
+            .await
     }
 
     /// Fetches an image from any known node not yet tried, since the leader's list may be stale.
@@ -114,12 +115,12 @@ impl PeerFetcher {
         &self,
         store: &Arc<Store>,
         reference: &ImageReference,
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        let untried = self.known_nodes().into_iter().filter(|node| !tried.nodes.contains(node));
+        let untried = self.known_nodes().into_iter().filter(|node| !attempts.nodes.contains(node));
         let untried = Candidates::Fixed(untried.collect());
-        self.fetch_from(untried, store, (reference, &[]), tried, progress).await
+        self.fetch_from(untried, store, (reference, &[]), attempts, progress).await
     }
 
     async fn fetch_from(
@@ -127,12 +128,13 @@ impl PeerFetcher {
         candidates: Candidates,
         store: &Arc<Store>,
         selector: ImageSelector<'_>,
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         let mut import = None;
-        let result =
-            self.fetch_with_retries(&candidates, &mut import, store, selector, tried, progress).await;
+        let result = self
+            .fetch_with_retries(&candidates, &mut import, store, selector, attempts, progress)
+            .await;
         if let Some(import) = import {
             import.finish().await?;
         }
@@ -145,39 +147,39 @@ impl PeerFetcher {
         import: &mut Option<Import>,
         store: &Arc<Store>,
         (reference, digests): ImageSelector<'_>,
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         for attempt in 1.. {
             // Query on every attempt, because another node may have fetched the image since.
             let candidates = match candidates {
-                Candidates::FromLeader => self.holders_from_leader(reference, tried).await,
+                Candidates::FromLeader => self.holders_from_leader(reference, attempts).await,
                 Candidates::Fixed(nodes) => nodes.clone(),
             };
             let mut busy = None;
-            let mut offers = self.offers(candidates, reference, tried).await;
-            offers.retain(|offered| digests.is_empty() || is_one_of(&offered.parts, digests));
-            for offered in offers {
+            let mut offers = self.offers(candidates, reference, attempts).await;
+            offers.retain(|offer| digests.is_empty() || is_one_of(&offer.parts, digests));
+            for offer in offers {
                 let active_import = match import {
                     Some(active_import) => active_import,
                     None => import.insert(Import::begin(store, reference).await?),
                 };
-                let name = offered.name.clone();
-                match self.import_from(active_import, &offered, progress).await {
+                let name = offer.name.clone();
+                match self.import_from(active_import, &offer, progress).await {
                     Ok(()) => return Ok(true),
                     Err(error) if error.is_local() => return Err(error.into()),
                     Err(error) if is_busy(&error) => busy = Some(name),
                     Err(error) => {
                         if error.is_corrupt() {
-                            self.ban(&offered.node, reference);
+                            self.ban(&offer.node, reference);
                         }
-                        tried.record_failure(&name, &error);
+                        attempts.record_failure(&name, &error);
                     }
                 }
             }
             let Some(name) = busy else { break };
             if attempt == BUSY_ATTEMPTS_MAX {
-                tried.failures.push(format!("{name}: busy serving other nodes"));
+                attempts.failures.push(format!("{name}: busy serving other nodes"));
                 break;
             }
             progress(format!("{reference}: waiting for {name}, which is busy"));
@@ -189,10 +191,10 @@ impl PeerFetcher {
     async fn import_from(
         &self,
         import: &Import,
-        offered: &PeerOffer,
+        offer: &PeerOffer,
         progress: Progress<'_>,
     ) -> Result<(), ImportError> {
-        let PeerOffer { node, name, parts } = offered;
+        let PeerOffer { node, name, parts } = offer;
         let source = PeerSource { links: &self.links, node, name };
         let brought = import.from(parts, &source, progress).await;
         match &brought {
@@ -212,13 +214,13 @@ impl PeerFetcher {
     async fn holders_from_leader(
         &self,
         reference: &ImageReference,
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
     ) -> Vec<NodeId> {
         let digest = reference.digest().map(ToString::to_string);
         let Some(holders) = self.exchange.find_holders(reference.to_string(), digest).await else {
             return self.known_nodes();
         };
-        tried.queried = true;
+        attempts.queried = true;
         holders.iter().for_each(|holder| self.links.directory().record_gossip(holder));
         holders.into_iter().map(|holder| holder.node_id).collect()
     }
@@ -241,14 +243,14 @@ impl PeerFetcher {
         &self,
         candidates: Vec<NodeId>,
         reference: &ImageReference,
-        tried: &mut FetchAttempts,
+        attempts: &mut FetchAttempts,
     ) -> Vec<PeerOffer> {
         let candidates: Vec<NodeId> = candidates
             .into_iter()
             .filter(|node| *node != self.node_id && !self.is_banned(node, reference))
             .collect();
-        tried.queried |= !candidates.is_empty();
-        tried.nodes.extend(candidates.iter().cloned());
+        attempts.queried |= !candidates.is_empty();
+        attempts.nodes.extend(candidates.iter().cloned());
         let reference = &reference.to_string();
         // Collect the futures first, because the compiler cannot prove that a closure inside the
         // stream is `Send`.
@@ -258,15 +260,15 @@ impl PeerFetcher {
         let mut offers: Vec<PeerOffer> = Vec::new();
         for (node, response) in candidates.iter().zip(responses) {
             match response {
-                Ok(offered) => offers.extend(offered),
+                Ok(peer_offers) => offers.extend(peer_offers),
                 Err(error) => {
                     let error: &dyn Error = &error;
                     tracing::debug!(%node, error, "failed to query peer for image");
-                    tried.unresponsive += 1;
+                    attempts.unresponsive += 1;
                 }
             }
         }
-        offers.sort_by_key(|offered| Reverse(offered.parts.created_unix_s));
+        offers.sort_by_key(|peer_offers| Reverse(peer_offers.parts.created_unix_s));
         offers
     }
 

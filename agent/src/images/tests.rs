@@ -101,18 +101,18 @@ async fn who_waits_for_a_silent_registry_takes_what_is_loaded() {
         return;
     }
     let (_dir, images) = open();
-    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let name = format!("{}/app:1", silent.local_addr().unwrap());
-    let waits = images.ensure(&name, &[], false, None, &|_| {});
-    let loads = async {
-        let _asked = silent.accept().await.unwrap();
+    let silent_registry = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let name = format!("{}/app:1", silent_registry.local_addr().unwrap());
+    let ensure = images.ensure(&name, &[], false, None, &|_| {});
+    let load = async {
+        let _connection = silent_registry.accept().await.unwrap();
         images.load(&archive(&name, "x")[..], &Naming::default(), &|_| {}).await.unwrap();
         // Never responds, so only the load can provide the image.
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        image = waits => assert_eq!(image.unwrap().layers.len(), 1),
-        () = loads => unreachable!("it never ends"),
+        image = ensure => assert_eq!(image.unwrap().layers.len(), 1),
+        () = load => unreachable!("it never ends"),
     }
 }
 
@@ -163,7 +163,7 @@ impl AsyncRead for BrokenReader {
 #[tokio::test]
 async fn a_lost_or_dropped_stream_leaves_nothing() {
     let (dir, images) = open();
-    let left = || {
+    let leftovers = || {
         let count = |path: &str| std::fs::read_dir(dir.path().join(path)).unwrap().count();
         count("tmp") + count("layers") + count("blobs/sha256")
     };
@@ -172,7 +172,7 @@ async fn a_lost_or_dropped_stream_leaves_nothing() {
     let broken = BrokenReader { bytes: bytes.clone(), fails: true, read: None };
     let error = images.load(broken, &Naming::default(), &|_| {}).await.unwrap_err();
     assert!(error.reason().contains("reset"), "{}", error.reason());
-    assert_eq!(left(), 0);
+    assert_eq!(leftovers(), 0);
 
     let (read, all_read) = tokio::sync::oneshot::channel();
     let stalled = BrokenReader { bytes, fails: false, read: Some(read) };
@@ -185,7 +185,7 @@ async fn a_lost_or_dropped_stream_leaves_nothing() {
     while Arc::strong_count(&images.store) > 1 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(left(), 0);
+    assert_eq!(leftovers(), 0);
 }
 
 #[tokio::test]
@@ -221,13 +221,13 @@ async fn concurrent_callers_share_one_pull() {
 async fn a_dropped_pull_hands_over_to_the_next() {
     let pulls = Pulls::default();
     {
-        let never = pulls.once("x", &|_| {}, std::future::pending);
-        tokio::pin!(never);
-        assert!(futures_util::poll!(never.as_mut()).is_pending());
+        let stalled_pull = pulls.once("x", &|_| {}, std::future::pending);
+        tokio::pin!(stalled_pull);
+        assert!(futures_util::poll!(stalled_pull.as_mut()).is_pending());
         let next = pulls.once("x", &|_| {}, || async { Ok(()) });
         tokio::pin!(next);
         assert!(futures_util::poll!(next.as_mut()).is_pending());
-        never.set(pulls.once("y", &|_| {}, std::future::pending));
+        stalled_pull.set(pulls.once("y", &|_| {}, std::future::pending));
         next.await.unwrap();
     }
     pulls.once("x", &|_| {}, || async { Ok(()) }).await.unwrap();

@@ -85,15 +85,15 @@ fn pairs(text: &str) -> Result<Vec<(&str, &str)>, ParseError> {
 
 /// Parses a decimal into thousandths. Avoids floats, because `0.1` must be exactly 100.
 fn thousandths(name: &str, value: &str) -> Result<u64, ParseError> {
-    let bad = || ParseError::BadAmount { name: name.into(), value: value.into() };
+    let invalid = || ParseError::BadAmount { name: name.into(), value: value.into() };
     let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
     let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
     if whole.is_empty() || fraction.len() > 3 || !digits(whole) || !digits(fraction) {
-        return Err(bad());
+        return Err(invalid());
     }
-    let whole: u64 = whole.parse().map_err(|_| bad())?;
-    let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| bad())?;
-    whole.checked_mul(1000).and_then(|milli| milli.checked_add(fraction)).ok_or_else(bad)
+    let whole: u64 = whole.parse().map_err(|_| invalid())?;
+    let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| invalid())?;
+    whole.checked_mul(1000).and_then(|milli| milli.checked_add(fraction)).ok_or_else(invalid)
 }
 
 fn mebibytes(name: &str, value: &str) -> Result<u64, ParseError> {
@@ -103,12 +103,12 @@ fn mebibytes(name: &str, value: &str) -> Result<u64, ParseError> {
 }
 
 fn ports(value: &str) -> Result<Vec<PortRange>, ParseError> {
-    let bad = || ParseError::BadPorts(value.into());
-    let inside = value.strip_prefix('[').and_then(|v| v.strip_suffix(']')).ok_or_else(bad)?;
+    let invalid = || ParseError::BadPorts(value.into());
+    let inner = value.strip_prefix('[').and_then(|v| v.strip_suffix(']')).ok_or_else(invalid)?;
     let mut ranges = Vec::new();
-    for part in inside.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+    for part in inner.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (begin, end) = part.split_once('-').unwrap_or((part, part));
-        let port = |text: &str| text.trim().parse::<u16>().map_err(|_| bad());
+        let port = |text: &str| text.trim().parse::<u16>().map_err(|_| invalid());
         let (begin, end) = (port(begin)?, port(end)?);
         if begin == 0 || begin > end {
             return Err(ParseError::EmptyRange { begin, end });
@@ -137,23 +137,27 @@ mod tests {
 
     #[test]
     fn resources_are_read() {
-        let none = ResourceOverrides::default;
+        let defaults = ResourceOverrides::default;
         let cases = [
-            ("", none()),
-            ("cpus:2", ResourceOverrides { cpus_milli: Some(2000), ..none() }),
-            (" cpus : 0.1 ; ", ResourceOverrides { cpus_milli: Some(100), ..none() }),
-            ("cpus:1.125", ResourceOverrides { cpus_milli: Some(1125), ..none() }),
-            ("mem:1024", ResourceOverrides { mem_bytes: Some(1 << 30), ..none() }),
+            ("", defaults()),
+            ("cpus:2", ResourceOverrides { cpus_milli: Some(2000), ..defaults() }),
+            (" cpus : 0.1 ; ", ResourceOverrides { cpus_milli: Some(100), ..defaults() }),
+            ("cpus:1.125", ResourceOverrides { cpus_milli: Some(1125), ..defaults() }),
+            ("mem:1024", ResourceOverrides { mem_bytes: Some(1 << 30), ..defaults() }),
             ("mem:0.5;disk:1", {
-                ResourceOverrides { mem_bytes: Some(1 << 19), disk_bytes: Some(1 << 20), ..none() }
+                ResourceOverrides {
+                    mem_bytes: Some(1 << 19),
+                    disk_bytes: Some(1 << 20),
+                    ..defaults()
+                }
             }),
-            ("ports:[]", ResourceOverrides { ports: Some(vec![]), ..none() }),
+            ("ports:[]", ResourceOverrides { ports: Some(vec![]), ..defaults() }),
             ("ports:[31000-32000]", {
-                ResourceOverrides { ports: Some(vec![range(31_000, 32_000)]), ..none() }
+                ResourceOverrides { ports: Some(vec![range(31_000, 32_000)]), ..defaults() }
             }),
             ("gpus:1;ports:[80, 90-95,92-99]", {
                 let ports = Some(vec![range(80, 80), range(90, 99)]);
-                ResourceOverrides { gpus: Some(1), ports, ..none() }
+                ResourceOverrides { gpus: Some(1), ports, ..defaults() }
             }),
         ];
         for (text, expected) in cases {
@@ -189,8 +193,8 @@ mod tests {
 
     #[test]
     fn attributes_are_read() {
-        let read = parse_attributes("rack:1; zone:a:b;").unwrap();
-        let pairs: Vec<_> = read.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+        let attributes = parse_attributes("rack:1; zone:a:b;").unwrap();
+        let pairs: Vec<_> = attributes.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         assert_eq!(pairs, [("rack", "1"), ("zone", "a:b")]);
         assert_eq!(parse_attributes("rack"), Err(ParseError::NotAPair("rack".into())));
         assert_eq!(parse_attributes("a:1;a:2"), Err(ParseError::Twice("a".into())));

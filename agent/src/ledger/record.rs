@@ -157,7 +157,7 @@ impl Reader {
         let split = key.len().checked_sub(PART_BYTES).ok_or(LedgerError::UnknownKey(key.len()))?;
         let prefix = &key[..split];
         match &mut self.open {
-            Some((open, bytes)) if open == prefix => bytes.extend_from_slice(value),
+            Some((open_prefix, bytes)) if open_prefix == prefix => bytes.extend_from_slice(value),
             _ => {
                 self.close()?;
                 self.open = Some((prefix.to_vec(), value.to_vec()));

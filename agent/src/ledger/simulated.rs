@@ -67,17 +67,17 @@ impl MemoryStorage {
                 let _ = done.send(result.map_err(Arc::new));
             }
             Request::WriteWithRetry { changes, durable } => {
-                let written = changes.iter().try_for_each(|change| self.write(change));
-                written.expect("a record of the ledger can be encoded");
+                let write_result = changes.iter().try_for_each(|change| self.write(change));
+                write_result.expect("a record of the ledger can be encoded");
                 durable();
             }
         }
     }
 
     fn write(&self, change: &Change) -> Result<(), LedgerError> {
-        let written = encode(change)?;
+        let encoded = encode(change)?;
         let mut map = self.lock();
-        match written {
+        match encoded {
             EncodedChange::Plain { key, value } => drop(map.insert(key.to_vec(), value)),
             EncodedChange::Remove { prefix } => map.retain(|key, _| !key.starts_with(&prefix)),
             EncodedChange::Put { prefix, parts } => {

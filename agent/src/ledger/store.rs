@@ -42,8 +42,8 @@ impl Watermark {
     /// Also accepts a later generation, which means that an older release without watermarks has
     /// run since.
     fn accepts(&self, records: &Records) -> bool {
-        let found = Self::of(records);
-        self.checksums.contains(&found.checksums[0]) || found.generation > self.generation
+        let actual = Self::of(records);
+        self.checksums.contains(&actual.checksums[0]) || actual.generation > self.generation
     }
 }
 
@@ -126,8 +126,8 @@ impl Store {
             batch.insert(key.as_slice(), value.as_slice());
         }
         let file = &mut self.watermark_file;
-        let announced = file.write(&Watermark { generation, checksums: [before, after] });
-        announced.and_then(|()| file.sync()).map_err(LedgerError::Sync)?;
+        let result = file.write(&Watermark { generation, checksums: [before, after] });
+        result.and_then(|()| file.sync()).map_err(LedgerError::Sync)?;
         self.db.apply_batch(batch).map_err(LedgerError::Write)?;
         self.watermark = Watermark { generation, checksums: [after; 2] };
         self.sync()?;

@@ -133,8 +133,8 @@ async fn ids_with_a_common_prefix_are_independent() {
     ledger.write(vec![Change::RemoveAssignment(TaskId::new("a"))]).await.unwrap();
     drop(ledger);
     let (_ledger, contents) = open(directory.path()).unwrap();
-    let left: Vec<_> = contents.assignments.keys().map(TaskId::as_str).collect();
-    assert_eq!(left, ["a.1", "ab"]);
+    let remaining: Vec<_> = contents.assignments.keys().map(TaskId::as_str).collect();
+    assert_eq!(remaining, ["a.1", "ab"]);
 }
 
 #[test]

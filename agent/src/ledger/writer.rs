@@ -59,33 +59,33 @@ impl Writer {
         }
     }
 
-    /// Writes the pending changes together with `tried`.
-    fn write(&mut self, tried: &[Change]) -> Result<(), LedgerError> {
+    /// Writes the pending changes together with `batch`.
+    fn write(&mut self, batch: &[Change]) -> Result<(), LedgerError> {
         let mut store = match self.store.take() {
             Some(store) => store,
             None => Store::open(&self.location)?.0,
         };
-        store.write(self.pending.iter().flat_map(|(changes, _)| changes).chain(tried))?;
+        store.write(self.pending.iter().flat_map(|(changes, _)| changes).chain(batch))?;
         self.store = Some(store);
         Ok(())
     }
 
     fn commit(&mut self, group: Vec<Request>) {
         let mut waiting = Vec::new();
-        let mut tried = Vec::new();
+        let mut batch = Vec::new();
         for request in group {
             match request {
                 Request::WriteWithRetry { changes, durable } => {
                     self.pending.push((changes, durable))
                 }
                 Request::Write { changes, done } => {
-                    tried.extend(changes);
+                    batch.extend(changes);
                     waiting.push(done);
                 }
             }
         }
         // Reopening the store releases its ballast if the disk is full.
-        match self.write(&tried).or_else(|_| self.write(&tried)) {
+        match self.write(&batch).or_else(|_| self.write(&batch)) {
             Ok(()) => {
                 for (_, durable) in self.pending.drain(..) {
                     durable();

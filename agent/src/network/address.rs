@@ -23,7 +23,7 @@ const SHARED: [Subnet; 4] = [
 const SHARE_PREFIX: u8 = 22;
 /// Minimum number of shares treated as allocated, so that the bridge need not change as agents
 /// join.
-const GIVEN_MIN: u32 = 16;
+const ALLOCATED_SHARES_MIN: u32 = 16;
 
 /// Fallback subnets, tried in order if the cluster assigns no share. A /20 holds more tasks than a
 /// bridge has ports (1,024). Home routers, Docker and Kubernetes rarely use these ranges.
@@ -134,14 +134,14 @@ impl FromStr for Subnet {
 
 /// Returns the candidate subnets for a share in order of preference, or none if its number is too
 /// high.
-pub fn shares(share: SubnetAssignment) -> impl Iterator<Item = Subnet> {
-    SHARED.into_iter().filter_map(move |range| range.part(usize::from(share.number)))
+pub fn shares(assignment: SubnetAssignment) -> impl Iterator<Item = Subnet> {
+    SHARED.into_iter().filter_map(move |range| range.part(usize::from(assignment.number)))
 }
 
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
 /// overlap `in_use`, because those belong to other networks.
-pub fn remote_ranges(share: SubnetAssignment, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let assigned = u32::from(share.assigned).max(GIVEN_MIN).next_power_of_two();
+pub fn remote_ranges(assignment: SubnetAssignment, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
+    let assigned = u32::from(assignment.assigned).max(ALLOCATED_SHARES_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(assigned.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
         .into_iter()
@@ -257,8 +257,8 @@ mod tests {
 
     #[test]
     fn no_two_agents_share_a_subnet() {
-        let share = |number, assigned| SubnetAssignment { number, assigned };
-        let first = |number| shares(share(number, 0)).next();
+        let assignment = |number, assigned| SubnetAssignment { number, assigned };
+        let first = |number| shares(assignment(number, 0)).next();
         let mut seen = BTreeSet::new();
         for number in 0..256 {
             let subnet = first(number).expect("a share");
@@ -268,18 +268,21 @@ mod tests {
         assert_eq!(first(2).map(|subnet| subnet.to_string()), Some("10.228.8.0/22".into()));
         assert_eq!(first(256), None);
         let in_use = [subnet("10.0.0.0/9"), subnet("10.231.7.0/24")];
-        let second = choose(shares(share(3, 4)), &in_use).expect("free");
+        let second = choose(shares(assignment(3, 4)), &in_use).expect("free");
         assert_eq!(second.to_string(), "10.228.12.0/22");
-        let home = [subnet("10.228.13.0/24")];
-        assert_eq!(choose(shares(share(3, 4)), &home).expect("free").to_string(), "10.156.12.0/22");
+        let home_lan = [subnet("10.228.13.0/24")];
+        assert_eq!(
+            choose(shares(assignment(3, 4)), &home_lan).expect("free").to_string(),
+            "10.156.12.0/22"
+        );
 
         let ranges = |assigned, in_use: &[Subnet]| -> Vec<String> {
-            let ranges = remote_ranges(share(0, assigned), in_use);
+            let ranges = remote_ranges(assignment(0, assigned), in_use);
             ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect()
         };
         assert_eq!(ranges(3, &[]).len(), SHARED.len());
         assert_eq!(ranges(3, &[])[0], "10.228.0.0-10.228.63.255");
-        assert_eq!(ranges(17, &home)[0], "10.156.0.0-10.156.127.255");
+        assert_eq!(ranges(17, &home_lan)[0], "10.156.0.0-10.156.127.255");
         assert_eq!(ranges(u16::MAX, &[])[3], "172.24.0.0-172.27.255.255");
     }
 

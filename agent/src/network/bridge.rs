@@ -69,27 +69,27 @@ impl Bridge {
     pub async fn open(
         config: &NetworkConfig,
         publish_mode: PublishMode,
-        share: Option<SubnetAssignment>,
-        watched: &watch::Sender<PortMaps>,
+        assignment: Option<SubnetAssignment>,
+        port_maps: &watch::Sender<PortMaps>,
     ) -> Result<Bridge, BridgeError> {
         let links = Netlink::open().map_err(BridgeError::Link)?;
-        let (index, subnet) = find_or_create(&links, config, share).await?;
-        let others = match share {
-            Some(share) => {
+        let (index, subnet) = find_or_create(&links, config, assignment).await?;
+        let remote = match assignment {
+            Some(assignment) => {
                 let in_use = links.networks(Some(index)).await.map_err(BridgeError::Link)?;
-                remote_ranges(share, &in_use)
+                remote_ranges(assignment, &in_use)
             }
             None => Vec::new(),
         };
         enable_forwarding(&config.run_dir).map_err(BridgeError::Forwarding)?;
         let veths = links.veths(index).await.map_err(BridgeError::Link)?;
         let used = veths.iter().filter_map(|veth| veth.address).collect();
-        let nft = NftPublisher::new(&config.bridge, subnet, others);
+        let nft = NftPublisher::new(&config.bridge, subnet, remote);
         Ok(Bridge {
             name: config.bridge.clone(),
             index,
             subnet,
-            publishing: PortPublisher::new(nft, publish_mode, watched.clone()),
+            publishing: PortPublisher::new(nft, publish_mode, port_maps.clone()),
             links,
             addresses: Mutex::new(AddressPool::new(subnet, used)),
         })
@@ -145,7 +145,7 @@ impl Bridge {
     ///
     /// # Errors
     /// The kernel rejects the request.
-    pub async fn keep_veths(&self, live: &BTreeSet<&TaskId>) -> Result<(), LinkError> {
+    pub async fn retain_veths(&self, live: &BTreeSet<&TaskId>) -> Result<(), LinkError> {
         let keep: BTreeSet<String> =
             live.iter().map(|task_id| veth_name(&self.name, task_id)).collect();
         for Veth { name, address, .. } in self.links.veths(self.index).await? {
@@ -179,13 +179,13 @@ impl Bridge {
 pub(super) fn subnet_is_acceptable(
     subnet: Subnet,
     config: &NetworkConfig,
-    share: Option<SubnetAssignment>,
+    assignment: Option<SubnetAssignment>,
 ) -> bool {
-    match (config.subnet, share) {
+    match (config.subnet, assignment) {
         (Some(wish), _) => wish == subnet,
-        (None, Some(share)) => {
-            let mut shares = shares(share).peekable();
-            shares.peek().is_none() || shares.any(|share| share == subnet)
+        (None, Some(assignment)) => {
+            let mut shares = shares(assignment).peekable();
+            shares.peek().is_none() || shares.any(|assignment| assignment == subnet)
         }
         (None, None) => true,
     }
@@ -194,7 +194,7 @@ pub(super) fn subnet_is_acceptable(
 async fn find_or_create(
     links: &Netlink,
     config: &NetworkConfig,
-    share: Option<SubnetAssignment>,
+    assignment: Option<SubnetAssignment>,
 ) -> Result<(u32, Subnet), BridgeError> {
     let name = &config.bridge;
     let mut existing = links.index_of(name).await.map_err(BridgeError::Link)?;
@@ -202,7 +202,7 @@ async fn find_or_create(
         let address = links.address_of(index).await.map_err(BridgeError::Link)?;
         if let Some((address, prefix)) = address {
             let subnet = Subnet::containing(address, prefix);
-            let suits = subnet_is_acceptable(subnet, config, share);
+            let suits = subnet_is_acceptable(subnet, config, assignment);
             let busy = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
             if suits || busy {
                 if !suits {
@@ -216,7 +216,7 @@ async fn find_or_create(
             existing = None;
         }
     }
-    let subnet = choose_subnet(links, config, share, existing).await?;
+    let subnet = choose_subnet(links, config, assignment, existing).await?;
     let index = match existing {
         // A previous process exited between creating the bridge and assigning its address.
         Some(index) => index,
@@ -235,7 +235,7 @@ async fn find_or_create(
 async fn choose_subnet(
     links: &Netlink,
     config: &NetworkConfig,
-    share: Option<SubnetAssignment>,
+    assignment: Option<SubnetAssignment>,
     bridge_index: Option<u32>,
 ) -> Result<Subnet, BridgeError> {
     let in_use = links.networks(bridge_index).await.map_err(BridgeError::Link)?;
@@ -248,8 +248,8 @@ async fn choose_subnet(
     let path = config.state_dir.join(SUBNET_FILE);
     // A missing or corrupt file is harmless, since it only records the previous choice.
     let before = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
-    let again = before.filter(|before| subnet_is_acceptable(*before, config, share));
-    let wishes = again.into_iter().chain(share.into_iter().flat_map(shares));
+    let reusable = before.filter(|before| subnet_is_acceptable(*before, config, assignment));
+    let wishes = reusable.into_iter().chain(assignment.into_iter().flat_map(shares));
     let subnet = choose(wishes, &in_use).map_err(BridgeError::Choose)?;
     if before != Some(subnet) {
         save_subnet(&path, subnet).map_err(|source| BridgeError::SaveSubnet { path, source })?;

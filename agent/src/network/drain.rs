@@ -38,11 +38,11 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
         }
     }
     let at = |target_state: &str| -> BTreeSet<u16> {
-        let found = sockets.iter().filter(|(_, state)| state == target_state);
-        found.map(|(port, _)| *port).collect()
+        let matching = sockets.iter().filter(|(_, state)| state == target_state);
+        matching.map(|(port, _)| *port).collect()
     };
-    let served = ports.map_or_else(|| at(LISTEN), |ports| ports.iter().copied().collect());
-    Ok(!at(ESTABLISHED).is_disjoint(&served))
+    let listening_ports = ports.map_or_else(|| at(LISTEN), |ports| ports.iter().copied().collect());
+    Ok(!at(ESTABLISHED).is_disjoint(&listening_ports))
 }
 
 /// Parses the local port and the state from a line of `/proc/net/tcp`.

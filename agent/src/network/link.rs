@@ -157,8 +157,13 @@ impl Netlink {
     /// # Errors
     /// The kernel rejects the request.
     pub async fn set_up(&self, index: u32) -> Result<(), LinkError> {
-        let up = LinkUnspec::new_with_index(index).up().build();
-        self.handle.link().change(up).execute().await.map_err(netlink("bring up interface", index))
+        let message = LinkUnspec::new_with_index(index).up().build();
+        self.handle
+            .link()
+            .change(message)
+            .execute()
+            .await
+            .map_err(netlink("bring up interface", index))
     }
 
     /// Makes `gateway` the default route.
@@ -193,14 +198,14 @@ impl Netlink {
             .try_collect()
             .await
             .map_err(netlink("list", "addresses"))?;
-        let of = |attributes: &[AddressAttribute]| {
+        let address_in = |attributes: &[AddressAttribute]| {
             attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Local(IpAddr::V4(address)) => Some(*address),
                 _ => None,
             })
         };
         let all = messages.into_iter().filter_map(|message| {
-            let address = of(&message.attributes)?;
+            let address = address_in(&message.attributes)?;
             Some((message.header.index, address, message.header.prefix_len))
         });
         Ok(all.collect())
@@ -220,11 +225,11 @@ impl Netlink {
             .map(|(_, address, prefix)| Subnet::containing(address, prefix))
             .collect();
         let _guard = self.listing.lock().await;
-        let any = RouteMessageBuilder::<Ipv4Addr>::new().build();
+        let request = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let routes: Vec<RouteMessage> = self
             .handle
             .route()
-            .get(any)
+            .get(request)
             .execute()
             .try_collect()
             .await
@@ -332,9 +337,9 @@ fn veth_on(link: &LinkMessage, bridge: u32) -> Option<Veth> {
 
 fn destination(route: &RouteMessage, except: Option<u32>) -> Option<Subnet> {
     let prefix = route.header.destination_prefix_length;
-    let ours =
+    let is_excluded =
         route.attributes.iter().any(|a| matches!(a, RouteAttribute::Oif(i) if Some(*i) == except));
-    if ours || prefix == 0 || route.header.address_family != AddressFamily::Inet {
+    if is_excluded || prefix == 0 || route.header.address_family != AddressFamily::Inet {
         return None;
     }
     route.attributes.iter().find_map(|attribute| match attribute {

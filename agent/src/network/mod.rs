@@ -145,7 +145,7 @@ impl Network {
     }
 
     /// Attaches the container whose init process is `init_pid` and publishes its ports. The
-    /// container's command must not have started yet. `share` determines this node's container
+    /// container's command must not have started yet. `subnet_assignment` determines this node's container
     /// subnet.
     ///
     /// # Errors
@@ -155,10 +155,10 @@ impl Network {
         task_id: &TaskId,
         init_pid: i32,
         ports: &[PublishedPort],
-        share: Option<SubnetAssignment>,
+        subnet_assignment: Option<SubnetAssignment>,
     ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
-        let bridge = self.open_bridge(share).await?;
+        let bridge = self.open_bridge(subnet_assignment).await?;
         self.remove_attachment(&bridge, task_id).await?;
         let is_in_use = |error: &NetworkError| matches!(error, NetworkError::PortInUse { .. });
         retry_while_in_use(is_in_use, || async { self.reserve(task_id, ports, true) }).await?;
@@ -245,7 +245,7 @@ impl Network {
         for task_id in attached.iter().filter(|task_id| !live.contains(task_id)) {
             self.forget(&bridge, task_id);
         }
-        bridge.keep_veths(&live).await.map_err(NetworkError::Link)?;
+        bridge.retain_veths(&live).await.map_err(NetworkError::Link)?;
         // Force a rewrite even if nothing changed, since the table may be from the previous
         // process.
         bridge.publishing.change(|_| {});
@@ -305,18 +305,23 @@ impl Network {
         self.bridge.lock().await.as_ref().map(|bridge| bridge.subnet)
     }
 
-    async fn open_bridge(&self, share: Option<SubnetAssignment>) -> Result<Arc<Bridge>, NetworkError> {
+    async fn open_bridge(
+        &self,
+        subnet_assignment: Option<SubnetAssignment>,
+    ) -> Result<Arc<Bridge>, NetworkError> {
         let mut slot = self.bridge.lock().await;
         if let Some(bridge) = slot.as_ref() {
             // The bridge is idle if no other call uses it and no task is connected.
             let idle = Arc::strong_count(bridge) == 1 && self.tasks().is_empty();
-            let moves = idle && !subnet_is_acceptable(bridge.subnet, &self.config, share);
-            if !moves || !bridge.remove_if_empty().await.map_err(NetworkError::Bridge)? {
+            let needs_new_subnet =
+                idle && !subnet_is_acceptable(bridge.subnet, &self.config, subnet_assignment);
+            if !needs_new_subnet || !bridge.remove_if_empty().await.map_err(NetworkError::Bridge)? {
                 return Ok(bridge.clone());
             }
             *slot = None;
         }
-        let bridge = Bridge::open(&self.config, self.publish_mode, share, &self.published).await;
+        let bridge =
+            Bridge::open(&self.config, self.publish_mode, subnet_assignment, &self.published).await;
         let bridge = Arc::new(bridge.map_err(NetworkError::Bridge)?);
         *slot = Some(bridge.clone());
         Ok(bridge)
@@ -352,8 +357,8 @@ impl Network {
         for &(transport, port) in &keys {
             let holder =
                 tasks.iter().find(|(_, attachment)| attachment.ports.contains(&(transport, port)));
-            if let Some((by, _)) = holder {
-                return Err(NetworkError::PortPublished { transport, port, by: by.clone() });
+            if let Some((owner, _)) = holder {
+                return Err(NetworkError::PortPublished { transport, port, by: owner.clone() });
             }
         }
         if look_at_host {
@@ -443,10 +448,11 @@ async fn flush_conntrack(address: Ipv4Addr) {
 fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
     let mut maps = PortMaps::new();
     for port in ports.iter().filter(|port| port.host_port != 0) {
-        let inside = if port.container_port == 0 { port.host_port } else { port.container_port };
+        let container_port =
+            if port.container_port == 0 { port.host_port } else { port.container_port };
         for (enabled, transport) in [(port.tcp, Transport::Tcp), (port.udp, Transport::Udp)] {
             if enabled {
-                maps.insert((transport, port.host_port), SocketAddrV4::new(ip, inside));
+                maps.insert((transport, port.host_port), SocketAddrV4::new(ip, container_port));
             }
         }
     }

@@ -65,11 +65,11 @@ impl Namespace {
     /// The process has exited, or it is in the host's namespace (its pid was reused, or it is not a
     /// bridge container).
     pub fn of_process(pid: i32) -> Result<Namespace, NamespaceError> {
-        let open = |source| NamespaceError::Open { pid, source };
-        let file = File::open(format!("/proc/{pid}/ns/net")).map_err(open)?;
-        let theirs = file.metadata().map_err(open)?;
-        let ours = fs::metadata("/proc/thread-self/ns/net").map_err(open)?;
-        if (theirs.dev(), theirs.ino()) == (ours.dev(), ours.ino()) {
+        let open_error = |source| NamespaceError::Open { pid, source };
+        let file = File::open(format!("/proc/{pid}/ns/net")).map_err(open_error)?;
+        let target_ns = file.metadata().map_err(open_error)?;
+        let current_ns = fs::metadata("/proc/thread-self/ns/net").map_err(open_error)?;
+        if (target_ns.dev(), target_ns.ino()) == (current_ns.dev(), current_ns.ino()) {
             return Err(NamespaceError::HostNamespace { pid });
         }
         Ok(Namespace { file })
@@ -88,8 +88,8 @@ impl Namespace {
         self.enter(move |links| async move {
             let lo = interface(&links, "lo").await?;
             let eth0 = interface(&links, CONTAINER_INTERFACE).await?;
-            for (switch, value) in SYSCTLS {
-                set_sysctl(switch, value);
+            for (key, value) in SYSCTLS {
+                set_sysctl(key, value);
             }
             links.set_up(lo).await.map_err(NamespaceError::Link)?;
             links.configure(eth0, address, prefix).await.map_err(NamespaceError::Link)?;
@@ -142,12 +142,12 @@ impl AsFd for Namespace {
 }
 
 /// Sets a sysctl in this thread's namespace. `/proc/sys/net` is scoped to the thread that opens it.
-fn set_sysctl(switch: &str, value: &str) {
-    match fs::write(Path::new("/proc/sys/net").join(switch), value) {
+fn set_sysctl(key: &str, value: &str) {
+    match fs::write(Path::new("/proc/sys/net").join(key), value) {
         Ok(()) => {}
         // A kernel without IPv6 has nothing to turn off.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(switch, %error, "failed to set sysctl in container"),
+        Err(error) => tracing::warn!(key, %error, "failed to set sysctl in container"),
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn send(
         if count == 0 {
             return Ok(());
         }
-        let written = timeout(CHUNK_TIMEOUT, send.write_all(&chunk[..count])).await;
-        written.map_err(|_| PeerError::Stalled)?.map_err(PeerError::Send)?;
+        let result = timeout(CHUNK_TIMEOUT, send.write_all(&chunk[..count])).await;
+        result.map_err(|_| PeerError::Stalled)?.map_err(PeerError::Send)?;
     }
 }

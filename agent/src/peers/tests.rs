@@ -231,11 +231,11 @@ async fn the_leader_says_who_holds_it_and_where_that_is() {
     tokio::spawn(async move {
         let (mut session, mut changes) = (exchange.register_session(), exchange.query_changes());
         loop {
-            for inquiry in session.take_unsent() {
-                assert_eq!(inquiry.reference, reference);
+            for query in session.take_unsent() {
+                assert_eq!(query.reference, reference);
                 let (node_id, role) = (node_id.clone(), NodeRole::Agent);
                 let holder = NodeObservation { node_id, role, addresses: vec![address] };
-                exchange.respond(inquiry.number, vec![holder]);
+                exchange.respond(query.number, vec![holder]);
             }
             changes.changed().await.unwrap();
         }
@@ -250,17 +250,17 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
-    let cut = node(&ca, "cut", ServeMode::Truncated(700_000));
+    let truncating = node(&ca, "cut", ServeMode::Truncated(700_000));
     let healthy = node(&ca, "well", ServeMode::Correct);
     let client = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
-    cut.load(&name, &large()).await;
+    truncating.load(&name, &large()).await;
     healthy.load(&name, &large()).await;
-    client.discover(&cut);
+    client.discover(&truncating);
     let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "the registry: {error}");
     assert!(error.contains("scripted: transfer of layer"), "the node: {error}");
-    assert_eq!(cut.take_requested_offsets(), [0]);
+    assert_eq!(truncating.take_requested_offsets(), [0]);
     assert_eq!(client.partial().unwrap().metadata().unwrap().len(), 700_000);
 
     // Simulates a restarted agent that has the same partial files and uses another peer.
@@ -274,7 +274,10 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
     images.enable_peer_fetch(Arc::clone(&client.links), client.id.clone());
     let image = within(images.ensure(&name, &[], false, None, &|_| {})).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
-    assert_eq!((cut.take_requested_offsets(), healthy.take_requested_offsets()).1, [700_000]);
+    assert_eq!(
+        (truncating.take_requested_offsets(), healthy.take_requested_offsets()).1,
+        [700_000]
+    );
 }
 
 #[tokio::test]
@@ -291,8 +294,8 @@ async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
     // The node with the newest image is tried first.
     healthy.load(&name, &large()).await;
     within(async {
-        let earlier = healthy.images.list()[0].created_unix_s;
-        while vanishing.images.list().first().is_none_or(|i| i.created_unix_s == earlier) {
+        let first_created = healthy.images.list()[0].created_unix_s;
+        while vanishing.images.list().first().is_none_or(|i| i.created_unix_s == first_created) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             vanishing.load(&name, &large()).await;
         }
@@ -343,8 +346,8 @@ async fn many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, &large()).await;
     client.discover(&holder);
-    let many = (0..20).map(|_| client.ensure(&name));
-    for image in futures_util::future::join_all(many).await {
+    let fetches = (0..20).map(|_| client.ensure(&name));
+    for image in futures_util::future::join_all(fetches).await {
         assert_eq!(image.unwrap().layers.len(), 1);
     }
     assert_eq!(holder.take_requested_offsets(), [0], "one fetch for all");

@@ -27,11 +27,11 @@ pub(super) enum Recovery<C> {
 pub(super) fn recovery<C>(
     assignment: Option<&Assignment>,
     facts: Option<&TaskRecord>,
-    found: Option<RecoveredTask<C>>,
+    recovered: Option<RecoveredTask<C>>,
     boot_id: &str,
 ) -> Recovery<C> {
     if facts.is_some_and(|facts| facts.state.is_terminal()) {
-        return match found {
+        return match recovered {
             // A terminal status was already reported, so any remaining container must be stopped.
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
@@ -40,14 +40,14 @@ pub(super) fn recovery<C>(
         };
     }
     let Some(assignment) = assignment else {
-        return match found {
+        return match recovered {
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
             }
             _ => Recovery::Clean,
         };
     };
-    match found {
+    match recovered {
         Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
         Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
         Some(RecoveredTask::Exited(exit)) => {
@@ -195,8 +195,8 @@ mod tests {
             ),
         ];
         let task = assignment("a", true);
-        for (name, facts, found, expected) in cases {
-            let actual = recovery(Some(&task), facts.as_ref(), found, "now");
+        for (name, facts, recovered, expected) in cases {
+            let actual = recovery(Some(&task), facts.as_ref(), recovered, "now");
             assert_eq!(actual, expected, "{name}");
         }
     }
@@ -211,8 +211,8 @@ mod tests {
             ("dead", Some(RecoveredTask::Dead), Recovery::Clean),
             ("only known by the ledger", None, Recovery::Clean),
         ];
-        for (name, found, expected) in cases {
-            assert_eq!(recovery(None, Some(&running), found, "now"), expected, "{name}");
+        for (name, recovered, expected) in cases {
+            assert_eq!(recovery(None, Some(&running), recovered, "now"), expected, "{name}");
         }
     }
 }

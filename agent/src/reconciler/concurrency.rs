@@ -85,21 +85,21 @@ mod tests {
     async fn runs_wait_while_an_app_starts_and_apps_for_no_run() {
         let limits = ConcurrencyLimits::new();
         let (app, run) = (TaskId::new("web.1"), TaskId::new("@jobs_a.1"));
-        let starts = limits.acquire_start(&app).await;
-        let mut waits = Box::pin(limits.acquire_start(&run));
-        assert!((&mut waits).now_or_never().is_none());
-        drop(starts);
-        let mut runs = vec![waits.await];
+        let app_permit = limits.acquire_start(&app).await;
+        let mut pending = Box::pin(limits.acquire_start(&run));
+        assert!((&mut pending).now_or_never().is_none());
+        drop(app_permit);
+        let mut run_permits = vec![pending.await];
         while let Some(another) = limits.acquire_start(&run).now_or_never() {
-            runs.push(another);
+            run_permits.push(another);
         }
-        assert!(runs.len() <= RUNS_STARTED_MAX);
+        assert!(run_permits.len() <= RUNS_STARTED_MAX);
         assert!(limits.acquire_start(&app).now_or_never().is_some());
         // A cancelled waiter does not block others.
         let all: Vec<StartPermit<'_>> =
             std::iter::from_fn(|| limits.acquire_start(&app).now_or_never()).collect();
-        assert_eq!(all.len(), STARTS_MAX - runs.len());
-        drop((all, runs));
+        assert_eq!(all.len(), STARTS_MAX - run_permits.len());
+        drop((all, run_permits));
         assert!(limits.acquire_start(&run).now_or_never().is_some());
     }
 }

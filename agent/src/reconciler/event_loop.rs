@@ -69,7 +69,7 @@ impl<P: Driver> Reconciler<P> {
     ) -> (Self, ReconcilerHandle) {
         let task_table = TaskTable::new(&contents, boot_id);
         let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let (allocated, held_watch) = watch::channel(task_table.allocated());
+        let (allocated, allocated_rx) = watch::channel(task_table.allocated());
         let (released_volumes, removed) = ReleasedVolumes::new();
         let mut reconciler = Self {
             driver,
@@ -95,7 +95,7 @@ impl<P: Driver> Reconciler<P> {
         let handle = ReconcilerHandle {
             events: sender,
             outbox: Arc::clone(&reconciler.outbox),
-            allocated: held_watch,
+            allocated: allocated_rx,
             task_states: Arc::clone(&reconciler.task_states),
             removed,
         };
@@ -174,7 +174,7 @@ impl<P: Driver> Reconciler<P> {
                 AssignmentDiff::Change { put, remove } => (put, remove),
             };
         if self.shutting_down {
-            remove.retain(|id| !self.keeps_for_boot(id, &put));
+            remove.retain(|id| !self.retains_across_reboot(id, &put));
             remove.extend(self.superseded_by(&put));
         }
         let changes = self.task_table.changes_of(generation, &put, &remove);
@@ -232,7 +232,7 @@ impl<P: Driver> Reconciler<P> {
             TaskEvent::Containers { containers, healthy, probes } => {
                 let exited = containers.iter().filter(|c| c.state.is_terminal());
                 self.task_states
-                    .end_containers(id, exited.map(|container| container.name.as_str()));
+                    .mark_containers_exited(id, exited.map(|container| container.name.as_str()));
                 if self.task_table.pod_status_changed(id, &containers, healthy) {
                     let event =
                         StatusUpdate { containers, healthy, probes: Some(probes), ..defaults };
@@ -430,9 +430,9 @@ impl<P: Driver> Reconciler<P> {
     }
 
     fn notify_if_all_stopped(&mut self) {
-        let over =
+        let all_exited =
             self.task_states.snapshot().values().all(|observed| *observed == ObservedState::Exited);
-        if self.shutting_down && over && self.terminating.is_empty() {
+        if self.shutting_down && all_exited && self.terminating.is_empty() {
             for done in self.shutdown_waiters.drain(..) {
                 // The caller may have stopped waiting.
                 let _ = done.send(());

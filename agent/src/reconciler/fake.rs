@@ -61,8 +61,8 @@ impl FakeHost {
         result
     }
 
-    pub(crate) fn note(&self, what: &str, id: &TaskId) {
-        self.with(|state| state.log.push(format!("{what} {id}")));
+    pub(crate) fn note(&self, action: &str, id: &TaskId) {
+        self.with(|state| state.log.push(format!("{action} {id}")));
     }
 
     pub(crate) fn log(&self) -> Vec<String> {
@@ -206,20 +206,20 @@ impl Driver for FakeDriver {
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<FakeContainer>>> {
-        let found = self.0.with(|state| std::mem::take(&mut state.found));
-        let found = found.into_iter().map(|(id, kind)| {
+        let recovered = self.0.with(|state| std::mem::take(&mut state.found));
+        let recovered = recovered.into_iter().map(|(id, kind)| {
             self.0.with(|state| state.containers.insert(id.clone(), FakeContainerState::default()));
             let container = FakeContainer { host: Arc::clone(&self.0), id: id.clone() };
-            let found = match kind {
+            let recovered = match kind {
                 "created" => RecoveredTask::Created(container),
                 "running" => RecoveredTask::Running(container),
                 "exited" => RecoveredTask::Exited(ContainerExit::Exited(exited(1, false))),
                 "finished" => RecoveredTask::Exited(ContainerExit::Exited(exited(0, false))),
                 _ => RecoveredTask::Dead,
             };
-            (id, found)
+            (id, recovered)
         });
-        assemble(assignments, found.collect())
+        assemble(assignments, recovered.collect())
     }
 
     async fn sweep(&self, _: BTreeSet<TaskId>) {}
@@ -313,8 +313,8 @@ impl Agent {
 
     pub(crate) async fn until_state(&self, id: &str, state: TaskState) -> TaskStatus {
         let is = |s: &TaskStatus| s.task_id.as_str() == id && s.state == state;
-        let found = self.until(|waiting| waiting.iter().any(is)).await;
-        found.into_iter().find(is).unwrap()
+        let statuses = self.until(|waiting| waiting.iter().any(is)).await;
+        statuses.into_iter().find(is).unwrap()
     }
 
     pub(crate) async fn until_logged(&self, line: &str) {

@@ -82,11 +82,15 @@ impl TaskStates {
     }
 
     /// Records that these containers of a pod have exited.
-    pub(super) fn end_containers<'a>(&self, pod: &TaskId, names: impl Iterator<Item = &'a str>) {
+    pub(super) fn mark_containers_exited<'a>(
+        &self,
+        pod: &TaskId,
+        names: impl Iterator<Item = &'a str>,
+    ) {
         let mut states = self.write();
         for name in names {
-            let mut of_pod = states.containers.values_mut().filter(|c| c.pod == *pod);
-            if let Some(container) = of_pod.find(|container| container.name == name) {
+            let mut pod_containers = states.containers.values_mut().filter(|c| c.pod == *pod);
+            if let Some(container) = pod_containers.find(|container| container.name == name) {
                 container.ended = true;
             }
         }
@@ -181,8 +185,8 @@ impl ReconcilerHandle {
     /// # Errors
     /// The reconciler has stopped.
     pub async fn stop_all(&self) -> Result<(), ReconcileError> {
-        let (done, all_ended) = oneshot::channel();
+        let (done, exits_if_all_exited) = oneshot::channel();
         self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Stopped)?;
-        all_ended.await.map_err(|_| ReconcileError::Stopped)
+        exits_if_all_exited.await.map_err(|_| ReconcileError::Stopped)
     }
 }

@@ -147,8 +147,8 @@ impl<C: Container> Pod<C> {
         });
         let mut waits: FuturesUnordered<_> = waits.collect();
         loop {
-            let bad = self.exits.borrow().first_failure.is_some();
-            if bad && !self.stopping.load(Ordering::Relaxed) {
+            let failed = self.exits.borrow().first_failure.is_some();
+            if failed && !self.stopping.load(Ordering::Relaxed) {
                 self.stop_all(u64::MAX).await;
             }
             let Some((at, exit)) = waits.next().await else { break };

@@ -145,14 +145,14 @@ impl<P: Driver> TaskRunner<P> {
             return true;
         }
         let mut lease = self.lease.clone();
-        let holds = |until: &u64| {
+        let lease_valid = |until: &u64| {
             may_start(self.assignment.spec.disconnect.deadline(*until), crate::clock::uptime_ms())
         };
         tokio::select! {
             biased;
             () = self.stop_requested() => false,
             // Fails only if the reconciler, which owns the sender, has exited.
-            result = lease.wait_for(holds) => result.is_ok(),
+            result = lease.wait_for(lease_valid) => result.is_ok(),
         }
     }
 

@@ -64,8 +64,8 @@ impl TaskTable {
     pub(super) fn new(contents: &Contents, boot_id: String) -> Self {
         let mut unacknowledged: BTreeMap<TaskId, Vec<(u32, TaskState)>> = BTreeMap::new();
         for (key, status) in &contents.statuses {
-            let of_task = unacknowledged.entry(key.task_id.clone()).or_default();
-            of_task.push((key.sequence, status.state));
+            let reports = unacknowledged.entry(key.task_id.clone()).or_default();
+            reports.push((key.sequence, status.state));
         }
         Self {
             generation: contents.generation,
@@ -208,8 +208,8 @@ impl TaskTable {
 
     /// Returns whether a task's terminal status is still unacknowledged.
     pub(super) fn has_unacknowledged_exit(&self, id: &TaskId) -> bool {
-        let of_task = self.unacknowledged.get(id);
-        of_task.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
+        let reports = self.unacknowledged.get(id);
+        reports.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
     }
 
     /// Withdraws a task's terminal status because the task is restarting. Returns `None` if the
@@ -263,12 +263,12 @@ impl TaskTable {
     /// Drops superseded reports, so that the backlog stays small during a long master outage. A
     /// `Running` report is retained alongside the terminal status, because the cluster shows both.
     fn supersede(&mut self, status: &TaskStatus) -> Vec<StatusKey> {
-        let of_task = self.unacknowledged.entry(status.task_id.clone()).or_default();
+        let reports = self.unacknowledged.entry(status.task_id.clone()).or_default();
         let needless = |old: TaskState| old != TaskState::Running || !status.state.is_terminal();
         let (superseded, mut retained): (Vec<_>, Vec<_>) =
-            of_task.iter().partition(|(_, old)| needless(*old));
+            reports.iter().partition(|(_, old)| needless(*old));
         retained.push((status.sequence, status.state));
-        *of_task = retained;
+        *reports = retained;
         let key = |(sequence, _)| StatusKey { task_id: status.task_id.clone(), sequence };
         superseded.into_iter().map(key).collect()
     }
@@ -277,10 +277,10 @@ impl TaskTable {
     /// pending.
     pub(super) fn acknowledge(&mut self, keys: Vec<StatusKey>) -> Vec<StatusKey> {
         let remove_pending = |key: &StatusKey| {
-            let of_task = self.unacknowledged.get_mut(&key.task_id)?;
-            let at = of_task.iter().position(|(sequence, _)| *sequence == key.sequence)?;
-            of_task.remove(at);
-            if of_task.is_empty() {
+            let reports = self.unacknowledged.get_mut(&key.task_id)?;
+            let at = reports.iter().position(|(sequence, _)| *sequence == key.sequence)?;
+            reports.remove(at);
+            if reports.is_empty() {
                 self.unacknowledged.remove(&key.task_id);
             }
             Some(())
@@ -357,12 +357,12 @@ mod tests {
             (&[Starting, Running, Killed], &[(2, Running), (3, Killed)]),
         ];
         let id = TaskId::new("a");
-        for (states, left) in cases {
+        for (states, expected) in cases {
             let mut book = book();
             for state in states {
                 book.report(&id, *state, StatusUpdate::default()).expect("not ended");
             }
-            assert_eq!(book.unacknowledged[&id], left, "{states:?}");
+            assert_eq!(book.unacknowledged[&id], expected, "{states:?}");
         }
     }
 

@@ -253,8 +253,8 @@ async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
         assert_eq!(killed.message, crate::ledger::NODE_SHUTDOWN);
         assert!(host.log().contains(&format!("clean {id}")));
     }
-    let more = vec![assignment("a", true), assignment("b", true), assignment("c", true)];
-    agent.assign(more).await;
+    let assignments = vec![assignment("a", true), assignment("b", true), assignment("c", true)];
+    agent.assign(assignments).await;
     assert_eq!(
         agent.handle.task_states.state_of(&TaskId::new("c")),
         None,

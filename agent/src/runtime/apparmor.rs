@@ -40,10 +40,10 @@ fn run_parser() -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    let written = parser.stdin.take().map(|mut stdin| stdin.write_all(PROFILE.as_bytes()));
+    let result = parser.stdin.take().map(|mut stdin| stdin.write_all(PROFILE.as_bytes()));
     let output = parser.wait_with_output()?;
     if !output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_string()));
     }
-    written.unwrap_or(Ok(()))
+    result.unwrap_or(Ok(()))
 }

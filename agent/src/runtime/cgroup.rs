@@ -104,42 +104,44 @@ impl Hierarchies {
         let path = PathBuf::from("/proc/self/mountinfo");
         let text = fs::read_to_string(&path)
             .map_err(|source| CgroupError::Read { path: path.clone(), source })?;
-        let mut found = Self::parse(&text);
-        if found.v1.is_empty() && found.unified.is_none() {
+        let mut hierarchies = Self::parse(&text);
+        if hierarchies.v1.is_empty() && hierarchies.unified.is_none() {
             return Err(CgroupError::NoCgroups);
         }
-        if let Some(unified) = &found.unified {
-            let listed = fs::read_to_string(unified.join("cgroup.controllers")).unwrap_or_default();
-            found.unified_controllers = listed.split_whitespace().map(str::to_string).collect();
+        if let Some(unified) = &hierarchies.unified {
+            let controllers =
+                fs::read_to_string(unified.join("cgroup.controllers")).unwrap_or_default();
+            hierarchies.unified_controllers =
+                controllers.split_whitespace().map(str::to_string).collect();
         }
-        Ok(found)
+        Ok(hierarchies)
     }
 
     fn parse(mountinfo: &str) -> Self {
-        let mut found = Self::default();
+        let mut hierarchies = Self::default();
         for line in mountinfo.lines() {
-            let Some((left, right)) = line.split_once(" - ") else { continue };
-            let mut right = right.split(' ');
-            let kind = right.next().unwrap_or_default();
-            let Some(mount) = left.split(' ').nth(4).map(PathBuf::from) else { continue };
+            let Some((mount_fields, fs_fields)) = line.split_once(" - ") else { continue };
+            let mut fs_fields = fs_fields.split(' ');
+            let kind = fs_fields.next().unwrap_or_default();
+            let Some(mount) = mount_fields.split(' ').nth(4).map(PathBuf::from) else { continue };
             match kind {
-                "cgroup2" if found.unified.is_none() => found.unified = Some(mount),
+                "cgroup2" if hierarchies.unified.is_none() => hierarchies.unified = Some(mount),
                 "cgroup" => {
-                    let options = right.nth(1).unwrap_or_default();
+                    let options = fs_fields.nth(1).unwrap_or_default();
                     let controllers: Vec<String> = options
                         .split(',')
                         .filter(|o| V1_CONTROLLERS.contains(o))
                         .map(str::to_string)
                         .collect();
-                    let is_duplicate = found.v1.iter().any(|m| m.controllers == controllers);
+                    let is_duplicate = hierarchies.v1.iter().any(|m| m.controllers == controllers);
                     if !controllers.is_empty() && !is_duplicate {
-                        found.v1.push(V1Mount { controllers, mount });
+                        hierarchies.v1.push(V1Mount { controllers, mount });
                     }
                 }
                 _ => {}
             }
         }
-        found
+        hierarchies
     }
 
     /// Returns whether limits are set in the unified hierarchy. As in libcontainer, this depends on
@@ -298,8 +300,8 @@ impl TaskCgroup<'_> {
             return Ok(());
         }
         let unified = self.hierarchies.is_unified();
-        let none = if unified { "max" } else { "-1" };
-        let quota = quota_us.map_or(none.to_string(), |quota| quota.to_string());
+        let unlimited = if unified { "max" } else { "-1" };
+        let quota = quota_us.map_or(unlimited.to_string(), |quota| quota.to_string());
         let writes: &[(&str, String)] = match unified {
             true => &[("cpu.max", format!("{quota} {CPU_PERIOD_US}"))],
             false => {
@@ -366,9 +368,9 @@ pub(super) fn flat_keyed(path: &Path, key: &str) -> Option<u64> {
 }
 
 fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
-    let listed = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+    let procs = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     // 0 stands for a process outside our pid namespace, which cannot be signalled.
-    pids.extend(listed.lines().filter_map(|l| l.parse::<i32>().ok()).filter(|pid| *pid > 0));
+    pids.extend(procs.lines().filter_map(|l| l.parse::<i32>().ok()).filter(|pid| *pid > 0));
     for child in child_dirs(dir) {
         collect_processes(&child, pids);
     }
@@ -387,13 +389,13 @@ fn remove_tree(dir: &Path) -> Result<(), CgroupError> {
     for child in child_dirs(dir) {
         remove_tree(&child)?;
     }
-    let mut tries = 0;
+    let mut attempts = 0;
     loop {
         match fs::remove_dir(dir) {
             Ok(()) => return Ok(()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(e) if e.raw_os_error() == Some(libc::EBUSY) && tries < REMOVE_TRIES_MAX => {
-                tries += 1;
+            Err(e) if e.raw_os_error() == Some(libc::EBUSY) && attempts < REMOVE_TRIES_MAX => {
+                attempts += 1;
                 sleep(REMOVE_RETRY_DELAY);
             }
             Err(source) => return Err(CgroupError::Remove { path: dir.to_path_buf(), source }),
@@ -416,29 +418,37 @@ mod tests {
 
     #[test]
     fn hybrid_limits_go_through_v1() {
-        let found = Hierarchies::parse(HYBRID);
-        assert!(!found.is_unified());
-        assert_eq!(found.v1.len(), 2, "named hierarchies and copies are left out: {found:?}");
-        assert!(found.has("cpuacct") && found.has("memory") && !found.has("pids"));
-        assert_eq!(found.unified.as_deref(), Some(Path::new("/sys/fs/cgroup/unified")));
+        let hierarchies = Hierarchies::parse(HYBRID);
+        assert!(!hierarchies.is_unified());
+        assert_eq!(
+            hierarchies.v1.len(),
+            2,
+            "named hierarchies and copies are left out: {hierarchies:?}"
+        );
+        assert!(
+            hierarchies.has("cpuacct") && hierarchies.has("memory") && !hierarchies.has("pids")
+        );
+        assert_eq!(hierarchies.unified.as_deref(), Some(Path::new("/sys/fs/cgroup/unified")));
     }
 
     #[test]
     fn unified_asks_its_own_list() {
         let line = "30 1 0:20 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw";
-        let mut found = Hierarchies::parse(line);
-        assert!(found.is_unified() && !found.has("memory"));
-        found.unified_controllers = vec!["memory".into()];
-        assert!(found.has("memory"));
+        let mut hierarchies = Hierarchies::parse(line);
+        assert!(hierarchies.is_unified() && !hierarchies.has("memory"));
+        hierarchies.unified_controllers = vec!["memory".into()];
+        assert!(hierarchies.has("memory"));
     }
 
     #[test]
     fn a_stray_v1_mount_leaves_a_unified_machine_unified() {
         let lines = "30 1 0:20 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n\
                      31 1 0:21 / /run/vpn/net_cls rw - cgroup net_cls rw,net_cls\n";
-        let mut found = Hierarchies::parse(lines);
-        found.unified_controllers = vec!["memory".into()];
-        assert!(found.is_unified() && found.has("memory") && !found.has("net_cls"));
+        let mut hierarchies = Hierarchies::parse(lines);
+        hierarchies.unified_controllers = vec!["memory".into()];
+        assert!(
+            hierarchies.is_unified() && hierarchies.has("memory") && !hierarchies.has("net_cls")
+        );
     }
 
     #[test]

@@ -130,8 +130,8 @@ pub fn oci_config(
 }
 
 fn command(launch: &Launch, parameters: &Parameters) -> Result<Vec<String>, ConfigError> {
-    let none = LaunchImage::default();
-    let image = launch.image.as_ref().unwrap_or(&none);
+    let default_image = LaunchImage::default();
+    let image = launch.image.as_ref().unwrap_or(&default_image);
     let entrypoint = parameters.entrypoint.as_ref().unwrap_or(&image.entrypoint);
     let args: Vec<String> = match &launch.assignment.spec.command {
         // As in Mesos, a shell command replaces the entrypoint too.
@@ -172,8 +172,8 @@ fn environment(
         if name.is_empty() || entry.contains('\0') {
             return Err(ConfigError::Environment(entry));
         }
-        let same = format!("{name}=");
-        env.retain(|e| !e.starts_with(&same));
+        let prefix = format!("{name}=");
+        env.retain(|e| !e.starts_with(&prefix));
         env.push(entry);
     }
     Ok(env)
@@ -237,8 +237,8 @@ fn capabilities(
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {
         let capability = docker::CAPABILITIES.iter().find(|c| *c == added).copied();
-        let usual = DEFAULT_CAPABILITIES.iter().any(|c| c == added);
-        if !usual && !launch.allow_privileged {
+        let is_default = DEFAULT_CAPABILITIES.iter().any(|c| c == added);
+        if !is_default && !launch.allow_privileged {
             let key = format!("cap-add={added}");
             return Err(ParameterError::NotAllowed {
                 key,
@@ -319,13 +319,13 @@ fn resources(
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX);
         all["memory"] = json!({ "limit": limit });
         // The combined memory and swap limit, which defaults to the memory limit.
-        let both = match parameters.memory_swap {
+        let memory_and_swap = match parameters.memory_swap {
             Some(-1) => -1,
-            Some(both) => both.max(limit),
+            Some(memory_and_swap) => memory_and_swap.max(limit),
             None => limit,
         };
-        if host.swap_accounting_v1 || (host.hierarchies.is_unified() && both != limit) {
-            all["memory"]["swap"] = both.into();
+        if host.swap_accounting_v1 || (host.hierarchies.is_unified() && memory_and_swap != limit) {
+            all["memory"]["swap"] = memory_and_swap.into();
         }
     }
     all

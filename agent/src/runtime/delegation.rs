@@ -50,8 +50,8 @@ fn enable(dir: &Path, controllers: &[String]) -> Vec<String> {
         }
     }
     let enabled = fs::read_to_string(&file).unwrap_or_default();
-    let has = |controller: &String| enabled.split_whitespace().any(|e| e == controller);
-    controllers.iter().filter(|c| has(c)).cloned().collect()
+    let is_enabled = |controller: &String| enabled.split_whitespace().any(|e| e == controller);
+    controllers.iter().filter(|c| is_enabled(c)).cloned().collect()
 }
 
 /// Returns whether a non-root cgroup has its own processes; the root is allowed to. For such a

@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn only_the_allowed_access_to_the_allowed_devices_succeeds() {
-        let unified = Hierarchies::detect().ok().and_then(|found| found.unified);
+        let unified = Hierarchies::detect().ok().and_then(|hierarchies| hierarchies.unified);
         let Some(unified) = unified.filter(|_| nix::unistd::geteuid().is_root()) else {
             assert!(std::env::var("CI").is_err(), "needs root and cgroup v2");
             return eprintln!("SKIPPED: the device filter needs root and cgroup v2");

@@ -63,9 +63,9 @@ pub fn device_config(
     if privileged {
         let all = devices_in_dir(Path::new("/dev"), "/dev", "rwm");
         let is_mapped = |path: &String| placed.iter().any(|device| device.path == *path);
-        let more: Vec<DeviceMapping> =
+        let unmapped: Vec<DeviceMapping> =
             all.into_iter().filter(|device| !is_mapped(&device.path)).collect();
-        placed.extend(more);
+        placed.extend(unmapped);
     }
     Ok((placed.iter().map(DeviceMapping::node).collect(), rules))
 }
@@ -98,27 +98,28 @@ fn parameter_devices(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigEr
 }
 
 /// Maps every device under a directory, except those that are private to each container.
-fn devices_in_dir(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
-    let mut found = Vec::new();
-    let mut left: Vec<(PathBuf, String, usize)> = vec![(directory.into(), inside.into(), 1)];
-    while let Some((directory, inside, depth)) = left.pop() {
+fn devices_in_dir(directory: &Path, container_path: &str, access: &str) -> Vec<DeviceMapping> {
+    let mut mappings = Vec::new();
+    let mut pending: Vec<(PathBuf, String, usize)> =
+        vec![(directory.into(), container_path.into(), 1)];
+    while let Some((directory, container_path, depth)) = pending.pop() {
         for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if depth == 1 && OWN.contains(&name.as_str()) {
                 continue;
             }
-            let path = format!("{inside}/{name}");
+            let path = format!("{container_path}/{name}");
             // Symlinks are skipped, as in Docker, since their targets have their own entries.
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() && depth < DEPTH_MAX => {
-                    left.push((entry.path(), path, depth + 1));
+                    pending.push((entry.path(), path, depth + 1));
                 }
-                Ok(_) => found.extend(node(&entry.path(), path, access)),
+                Ok(_) => mappings.extend(node(&entry.path(), path, access)),
                 Err(_) => {}
             }
         }
     }
-    found
+    mappings
 }
 
 /// Maps the device at a path, or returns `None` if the path is not a device.

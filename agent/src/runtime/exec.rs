@@ -137,8 +137,8 @@ impl ExecLauncher<'_> {
         // Bind through a directory descriptor, because the full path may be too long for a socket
         // address.
         let handle = File::open(&dir.path).map_err(RuntimeError::Terminal)?;
-        let short = format!("/proc/self/fd/{}/{CONSOLE_FILE}", handle.as_raw_fd());
-        let listener = UnixListener::bind(short).map_err(RuntimeError::Terminal)?;
+        let short_path = format!("/proc/self/fd/{}/{CONSOLE_FILE}", handle.as_raw_fd());
+        let listener = UnixListener::bind(short_path).map_err(RuntimeError::Terminal)?;
         let log = dir.path.join(LOG_FILE);
         let log_file = File::create(&log).map_err(RuntimeError::Terminal)?;
         let mut command = self.command(&dir.path);
@@ -266,8 +266,8 @@ impl AsyncRead for Terminal {
     ) -> Poll<io::Result<()>> {
         loop {
             let mut guard = ready!(self.master.poll_read_ready(cx))?;
-            let read = guard.try_io(|fd| fd.get_ref().read(buf.initialize_unfilled()));
-            match read {
+            let result = guard.try_io(|fd| fd.get_ref().read(buf.initialize_unfilled()));
+            match result {
                 Ok(Ok(count)) => {
                     buf.advance(count);
                     return Poll::Ready(Ok(()));
@@ -289,8 +289,8 @@ impl AsyncWrite for Terminal {
     ) -> Poll<io::Result<usize>> {
         loop {
             let mut guard = ready!(self.master.poll_write_ready(cx))?;
-            if let Ok(written) = guard.try_io(|fd| fd.get_ref().write(bytes)) {
-                return Poll::Ready(written);
+            if let Ok(result) = guard.try_io(|fd| fd.get_ref().write(bytes)) {
+                return Poll::Ready(result);
             }
         }
     }

@@ -78,8 +78,9 @@ impl TaskHandle {
     pub async fn start(&self) -> Result<(), RuntimeError> {
         self.send(&ToExecutor::Start).await?;
         let mut state = self.state.clone();
-        let settled = state.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
-        match settled.as_deref() {
+        let next_state =
+            state.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
+        match next_state.as_deref() {
             Ok(ExecutorState::Alive(_)) => Ok(()),
             Ok(ExecutorState::Exited(Some(record))) => match &record.failure {
                 // The command did start, but has already exited.
@@ -120,10 +121,10 @@ impl TaskHandle {
     fn kill_unless_acknowledged(&self, limit: Duration) {
         let (mut state, executor) = (self.state.clone(), self.executor);
         let acknowledged = async move {
-            let stops = |state: &ExecutorState| {
+            let is_stopping = |state: &ExecutorState| {
                 !matches!(state, ExecutorState::Alive(Phase::Created | Phase::Running))
             };
-            state.wait_for(stops).await.is_ok()
+            state.wait_for(is_stopping).await.is_ok()
         };
         tokio::spawn(async move {
             if let (Err(_elapsed), Some(key)) =
@@ -208,8 +209,9 @@ async fn open(dir: &Path) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
     // Connect through a directory descriptor, because the full path may be too long for a socket
     // address.
     let handle = File::open(dir)?;
-    let short = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd())).join(SOCKET_FILE);
-    Ok(UnixStream::connect(short).await?.into_split())
+    let short_path =
+        PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd())).join(SOCKET_FILE);
+    Ok(UnixStream::connect(short_path).await?.into_split())
 }
 
 async fn receive(reader: &mut OwnedReadHalf) -> Result<FromExecutor, RuntimeError> {

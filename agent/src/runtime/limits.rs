@@ -90,12 +90,12 @@ fn set_memory_v1(
 ) -> Result<(), CgroupError> {
     let value = limit.map_or("-1".into(), |bytes| bytes.to_string());
     let memory = || put_memory(path, &value, limit);
-    let both = || swap.map_or(Ok(()), |swap| put_memory(swap, &value, limit));
+    let set_memsw = || swap.map_or(Ok(()), |swap| put_memory(swap, &value, limit));
     if limit.is_none_or(|limit| limit >= before) {
-        return both().and_then(|()| memory());
+        return set_memsw().and_then(|()| memory());
     }
     memory()?;
-    both().inspect_err(|_| {
+    set_memsw().inspect_err(|_| {
         // Restoring the previous value cannot fail, because it is larger.
         let _kept = fs::write(path, before.to_string());
     })
@@ -138,8 +138,8 @@ fn read(path: &Path) -> Option<String> {
 }
 
 fn put(path: PathBuf, value: String) -> Result<(), CgroupError> {
-    let written: io::Result<()> = fs::write(&path, &value);
-    written.map_err(|source| CgroupError::Write { path, value, source })
+    let result: io::Result<()> = fs::write(&path, &value);
+    result.map_err(|source| CgroupError::Write { path, value, source })
 }
 
 /// Rejects an open-file limit above the kernel's maximum, for which the kernel would only return
@@ -188,12 +188,12 @@ mod tests {
     #[test]
     fn v1_limits_are_written_in_the_order_the_kernel_takes() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (memory, both) = (dir.path().join("memory"), dir.path().join("both"));
+        let (memory, memsw) = (dir.path().join("memory"), dir.path().join("both"));
         let write = |path: &Path, value: &str| fs::write(path, value).expect("writes");
         write(&memory, "100");
-        write(&both, "100");
-        set_memory_v1(&memory, Some(&both), 100, Some(200)).expect("grows");
-        assert_eq!((read(&memory), read(&both)), (Some("200".into()), Some("200".into())));
+        write(&memsw, "100");
+        set_memory_v1(&memory, Some(&memsw), 100, Some(200)).expect("grows");
+        assert_eq!((read(&memory), read(&memsw)), (Some("200".into()), Some("200".into())));
         set_memory_v1(&memory, None, 200, None).expect("without swap accounting");
         assert_eq!(read(&memory), Some("-1".into()));
         // If the combined limit is rejected, the memory limit is rolled back.

@@ -255,7 +255,7 @@ impl Runtime {
 
     /// Keeps every task's `resolv.conf` in step with the host's. Runs until dropped.
     pub async fn follow_resolv_conf(&self) {
-        resolv_conf::follow_host(&self.shared.config.run_dir).await;
+        resolv_conf::watch_host_resolv_conf(&self.shared.config.run_dir).await;
     }
 
     /// Moves a process that outlives the agent out of the systemd service's cgroup, if there is one.

@@ -129,9 +129,9 @@ pub fn of_image(
         task_mounts.push(mount(path, "tmpfs", "tmpfs", &all));
     }
     let mut seeds = seeds(launch)?;
-    let (implicit, own_seeds) = own_volumes(launch, parameters, &task_mounts);
+    let (implicit, implicit_seeds) = own_volumes(launch, parameters, &task_mounts);
     task_mounts.extend(implicit);
-    seeds.extend(own_seeds);
+    seeds.extend(implicit_seeds);
     let host_devices = task_mounts.iter().any(|mount| mount["destination"] == "/dev");
     task_mounts.retain(|mount| mount["destination"] != "/dev");
     // A nested mount must come after its parent.
@@ -148,7 +148,9 @@ fn depth(path: &str) -> usize {
 /// path.
 fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
     let volumes = launch.volumes.iter();
-    volumes.map(|(inside, directory)| Ok((directory.clone(), destination(inside)?))).collect()
+    volumes
+        .map(|(container_path, directory)| Ok((directory.clone(), destination(container_path)?)))
+        .collect()
 }
 
 /// Handles the volumes that the image declares. With a writable root they are simply part of the
@@ -280,13 +282,13 @@ pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
 /// Finds a volume whose host path is missing. Without this, creating the container would fail
 /// without naming the volume.
 pub fn absent_volume(launch: &Launch, parameters: &Parameters) -> Option<String> {
-    let of_app = launch.assignment.spec.volumes.iter().filter_map(|volume| match volume {
+    let app_paths = launch.assignment.spec.volumes.iter().filter_map(|volume| match volume {
         Volume::Host { host_path, .. } => {
             own_volume(launch, host_path).is_none().then_some(host_path)
         }
         _ => None,
     });
-    let all = of_app.chain(parameters.volumes.iter().map(|(host_path, ..)| host_path));
+    let all = app_paths.chain(parameters.volumes.iter().map(|(host_path, ..)| host_path));
     all.into_iter().find(|path| !Path::new(path).exists()).cloned()
 }
 

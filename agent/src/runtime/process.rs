@@ -55,11 +55,11 @@ pub fn handling(pid: i32, signal: i32) -> SignalHandling {
 
 fn status_handling(status: &str, signal: i32) -> SignalHandling {
     let bit = 1u64 << (signal - 1);
-    let holds = |field: &str| {
+    let in_mask = |field: &str| {
         let mask = status.lines().find_map(|line| line.strip_prefix(field));
         mask.and_then(|m| u64::from_str_radix(m.trim(), 16).ok()).is_some_and(|m| m & bit != 0)
     };
-    match (holds("SigCgt:"), holds("SigBlk:")) {
+    match (in_mask("SigCgt:"), in_mask("SigBlk:")) {
         (true, _) => SignalHandling::Caught,
         (false, true) => SignalHandling::Blocked,
         (false, false) => SignalHandling::Unhandled,
@@ -111,8 +111,8 @@ pub fn wait_for_exit(key: ProcessKey, limit: Duration) -> bool {
     let mut poll = [nix::poll::PollFd::new(fd.as_fd(), nix::poll::PollFlags::POLLIN)];
     let deadline = Instant::now() + limit;
     loop {
-        let left = deadline.saturating_duration_since(Instant::now()).as_millis();
-        match nix::poll::poll(&mut poll, u16::try_from(left).unwrap_or(u16::MAX)) {
+        let remaining_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
+        match nix::poll::poll(&mut poll, u16::try_from(remaining_ms).unwrap_or(u16::MAX)) {
             // Interrupted by a signal, possibly SIGCHLD from the awaited process.
             Err(nix::Error::EINTR) => {}
             result => return matches!(result, Ok(n) if n > 0),
@@ -135,10 +135,10 @@ mod tests {
     #[test]
     fn caught_or_blocked_is_handled() {
         let term = libc::SIGTERM;
-        let none =
+        let unhandled =
             "SigBlk:\t0000000000000000\nSigIgn:\t0000000000004000\nSigCgt:\t0000000000000000";
         assert_eq!(
-            status_handling(none, term),
+            status_handling(unhandled, term),
             SignalHandling::Unhandled,
             "ignored is not handled"
         );
@@ -149,9 +149,9 @@ mod tests {
 
     #[test]
     fn keys_tell_processes_apart() {
-        let me = key_of(std::process::id() as i32).expect("this process runs");
-        assert!(is_alive(me));
-        let imposter = ProcessKey { start_ticks: me.start_ticks + 1, ..me };
+        let self_key = key_of(std::process::id() as i32).expect("this process runs");
+        assert!(is_alive(self_key));
+        let imposter = ProcessKey { start_ticks: self_key.start_ticks + 1, ..self_key };
         assert!(!is_alive(imposter));
         assert!(open_pidfd(imposter).is_none());
         kill(imposter).expect("an imposter is not signalled");

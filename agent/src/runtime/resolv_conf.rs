@@ -116,7 +116,7 @@ pub(super) fn set_dns_server(dir: &Path, server: Ipv4Addr) -> io::Result<()> {
 }
 
 /// Updates every task's file whenever the host's files change. Runs until dropped.
-pub(super) async fn follow_host(run_dir: &Path) {
+pub(super) async fn watch_host_resolv_conf(run_dir: &Path) {
     let mut previous = None;
     loop {
         let host = Some(HostFiles::read());
@@ -142,8 +142,9 @@ fn update_all(run_dir: &Path) {
 
 /// Returns the configuration with its nameservers replaced by `server`.
 fn with_nameserver(resolv_conf: &str, server: Ipv4Addr) -> String {
-    let others = resolv_conf.lines().filter(|line| !line.trim_start().starts_with("nameserver"));
-    let lines = others.map(|line| format!("{line}\n"));
+    let other_lines =
+        resolv_conf.lines().filter(|line| !line.trim_start().starts_with("nameserver"));
+    let lines = other_lines.map(|line| format!("{line}\n"));
     std::iter::once(format!("nameserver {server}\n")).chain(lines).collect()
 }
 
@@ -219,8 +220,8 @@ mod tests {
         let text = "nameserver 10.0.2.3\n nameserver fd00::1\nsearch lan\noptions ndots:2\n";
         let want = "nameserver 10.228.0.1\nsearch lan\noptions ndots:2\n";
         assert_eq!(with_nameserver(text, [10, 228, 0, 1].into()), want);
-        let nothing = container_resolv_conf("", String::new);
-        assert_eq!(nothing, "nameserver 9.9.9.9\nnameserver 1.1.1.1\n");
+        let fallback = container_resolv_conf("", String::new);
+        assert_eq!(fallback, "nameserver 9.9.9.9\nnameserver 1.1.1.1\n");
     }
 }
 

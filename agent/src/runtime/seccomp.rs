@@ -96,38 +96,39 @@ fn version(calls: &BTreeSet<&str>) -> String {
     hex::encode(&hash.finalize()[..8])
 }
 
-fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
+fn filter(extra_syscalls: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::ENOSYS))?;
-    for arch in further_architectures() {
+    for arch in compat_architectures() {
         filter.add_arch(*arch)?;
     }
     // Use a binary tree, because in a linear list the most frequent calls would come after hundreds
     // of others.
     filter.set_ctl_optimize(2)?;
     let allowed = ALLOWED.lines().filter(|l| !l.starts_with('#')).flat_map(str::split_whitespace);
-    for name in allowed.chain(more.iter().copied()) {
+    for name in allowed.chain(extra_syscalls.iter().copied()) {
         if let Ok(call) = ScmpSyscall::from_name(name) {
             filter.add_rule(ScmpAction::Allow, call)?;
         }
     }
     let with_capability = WITH_CAPABILITY.iter().flat_map(|(_, calls)| calls.split_whitespace());
     let denied: BTreeSet<&str> = DENIED.split_whitespace().chain(with_capability).collect();
-    for name in denied.into_iter().filter(|name| !more.contains(name) && *name != "clone") {
+    for name in denied.into_iter().filter(|name| !extra_syscalls.contains(name) && *name != "clone")
+    {
         if let Ok(call) = ScmpSyscall::from_name(name) {
             filter.add_rule(ScmpAction::Errno(libc::EPERM), call)?;
         }
     }
     let deny = ScmpAction::Errno(libc::EPERM);
-    let mut rule = |action, name: &str, compare, with: u64| -> Result<(), SeccompError> {
+    let mut rule = |action, name: &str, compare, operand: u64| -> Result<(), SeccompError> {
         match ScmpSyscall::from_name(name) {
             Ok(call) => {
-                let first = [ScmpArgCompare::new(0, compare, with)];
+                let first = [ScmpArgCompare::new(0, compare, operand)];
                 filter.add_rule_conditional(action, call, &first).map(|_| ())
             }
             Err(_) => Ok(()),
         }
     };
-    if !more.contains("clone") {
+    if !extra_syscalls.contains("clone") {
         rule(ScmpAction::Allow, "clone", ScmpCompareOp::MaskedEqual(NEW_NAMESPACES), 0)?;
         for flag in (0..u64::BITS).map(|bit| 1 << bit).filter(|flag| NEW_NAMESPACES & flag != 0) {
             rule(deny, "clone", ScmpCompareOp::MaskedEqual(flag), flag)?;
@@ -144,7 +145,7 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
 }
 
 /// Returns the 32-bit architectures whose binaries this kernel can also run.
-fn further_architectures() -> &'static [ScmpArch] {
+fn compat_architectures() -> &'static [ScmpArch] {
     if cfg!(target_arch = "x86_64") {
         &[ScmpArch::X86, ScmpArch::X32]
     } else if cfg!(target_arch = "aarch64") {
@@ -165,11 +166,11 @@ mod tests {
         let bytes = fs::read(&path).expect("reads");
         assert!(bytes.len() > 800 && bytes.len().is_multiple_of(8), "{} bytes", bytes.len());
         assert!(bytes.len() / 8 < 4096, "the kernel takes at most 4096 instructions");
-        let written = fs::metadata(&path).and_then(|m| m.modified()).expect("has a time");
+        let modified = fs::metadata(&path).and_then(|m| m.modified()).expect("has a time");
         assert_eq!(compiled(dir.path(), &[]).expect("is there"), path);
         let clocks = compiled(dir.path(), &["CAP_SYS_TIME"]).expect("compiles");
         assert_ne!(clocks, path, "more may be called");
-        assert_eq!(fs::metadata(&path).and_then(|m| m.modified()).expect("has a time"), written);
+        assert_eq!(fs::metadata(&path).and_then(|m| m.modified()).expect("has a time"), modified);
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
         false => read_v1(cgroup)?,
     };
     // Raspberry Pi OS boots without the memory controller.
-    let of_processes = || cgroup.processes().into_iter().filter_map(proportional_bytes).sum();
-    Some(CgroupUsage { busy_ms, memory_bytes: memory_bytes.unwrap_or_else(of_processes) })
+    let process_total = || cgroup.processes().into_iter().filter_map(proportional_bytes).sum();
+    Some(CgroupUsage { busy_ms, memory_bytes: memory_bytes.unwrap_or_else(process_total) })
 }
 
 fn read_v1(cgroup: &TaskCgroup<'_>) -> Option<(u64, Option<u64>)> {

@@ -59,17 +59,17 @@ impl LogSegment {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(LogError::Open { path: path.to_path_buf(), source }),
         };
-        let found = file
+        let metadata = file
             .metadata()
             .map_err(|source| LogError::Read { path: path.to_path_buf(), source })?;
-        if !found.is_file() {
+        if !metadata.is_file() {
             return Err(LogError::NotAFile { path: path.to_path_buf() });
         }
-        Ok(Some(LogSegment { path: path.to_path_buf(), file, inode: found.ino(), index: None }))
+        Ok(Some(LogSegment { path: path.to_path_buf(), file, inode: metadata.ino(), index: None }))
     }
 
     fn length(&self) -> Result<u64, LogError> {
-        self.file.metadata().map(|found| found.len()).map_err(|source| self.failed(source))
+        self.file.metadata().map(|metadata| metadata.len()).map_err(|source| self.failed(source))
     }
 
     fn seek(&mut self, to: u64) -> Result<(), LogError> {
@@ -153,7 +153,7 @@ impl LogSegment {
     fn tail(&mut self, lines: u64) -> Result<(u64, u64), LogError> {
         let length = self.length()?;
         let first = length.saturating_sub(TAIL_BYTES_MAX);
-        let (mut at, mut found) = (length, 0);
+        let (mut at, mut newlines) = (length, 0);
         while at > first {
             let begin = at.saturating_sub(CHUNK_BYTES as u64).max(first);
             self.seek(begin)?;
@@ -163,16 +163,16 @@ impl LogSegment {
                 let position = begin + index as u64;
                 // A trailing newline does not start another line.
                 if *byte == b'\n' && position + 1 < length {
-                    found += 1;
-                    if found == lines {
-                        return Ok((position + 1, found));
+                    newlines += 1;
+                    if newlines == lines {
+                        return Ok((position + 1, newlines));
                     }
                 }
             }
             at = begin;
         }
         // The text before the first newline also counts as a line.
-        Ok((first, if length > 0 { found + 1 } else { 0 }))
+        Ok((first, if length > 0 { newlines + 1 } else { 0 }))
     }
 
     fn failed(&self, source: io::Error) -> LogError {
@@ -217,12 +217,12 @@ impl LogReader {
         if let Some(lines) = tail_lines {
             let mut remaining = u64::from(lines);
             for part in [&mut part, &mut rotated].into_iter().flatten() {
-                let (begin, found) = match remaining {
+                let (begin, line_count) = match remaining {
                     0 => (part.length()?, 0),
                     _ => part.tail(remaining)?,
                 };
                 part.seek(begin)?;
-                remaining -= found;
+                remaining -= line_count;
             }
         }
         Ok(Self { current, rotated, active: part, stamps: None, since: None })
@@ -256,7 +256,8 @@ impl LogReader {
     pub fn read(&mut self) -> Result<Vec<u8>, LogError> {
         if let Some(time) = self.since {
             let current = LogSegment::open(&self.current)?;
-            let inode = |segment: &Option<LogSegment>| segment.as_ref().map(|segment| segment.inode);
+            let inode =
+                |segment: &Option<LogSegment>| segment.as_ref().map(|segment| segment.inode);
             if current.is_some() && inode(&current) != inode(&self.active) {
                 self.rotated = std::mem::replace(&mut self.active, current);
             }

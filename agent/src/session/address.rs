@@ -61,21 +61,22 @@ fn choose_address(
 ) -> Option<IpAddr> {
     // Use only each node's latest address, because an older address may now belong to this node.
     let latest = || peers.iter().filter_map(|node| node.first());
-    let others: BTreeSet<IpAddr> = latest().map(|other| other.ip().to_canonical()).collect();
-    let local = |ip: &IpAddr| all.iter().any(|local| local.ip == *ip) && !others.contains(ip);
+    let peer_ips: BTreeSet<IpAddr> = latest().map(|peer| peer.ip().to_canonical()).collect();
+    let local = |ip: &IpAddr| all.iter().any(|local| local.ip == *ip) && !peer_ips.contains(ip);
     let previous_ip: Option<IpAddr> = previous.ip.parse().ok();
     let previous = previous_ip.filter(local);
     // Each node votes for the source address that this node would use to reach it.
     let mut vote_counts: BTreeMap<IpAddr, u32> = BTreeMap::new();
-    for other in latest().take(ROUTE_LOOKUPS_MAX) {
-        let ip = other.ip().to_canonical();
-        if let Some(from) = speaks_from(*other).filter(local) {
+    for peer in latest().take(ROUTE_LOOKUPS_MAX) {
+        let ip = peer.ip().to_canonical();
+        if let Some(from) = speaks_from(*peer).filter(local) {
             let on_link = all.iter().any(|local| local.ip == from && local.is_on_link(ip));
             *vote_counts.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
         }
     }
     let max_votes = vote_counts.values().max().copied().unwrap_or_default();
-    let best = |ip: &IpAddr| vote_counts.is_empty() || vote_counts.get(ip) == Some(&max_votes);
+    let has_most_votes =
+        |ip: &IpAddr| vote_counts.is_empty() || vote_counts.get(ip) == Some(&max_votes);
     let default_route = || {
         DEFAULT_ROUTE_PROBES
             .iter()
@@ -83,7 +84,7 @@ fn choose_address(
             .find(local)
     };
     previous
-        .filter(best)
+        .filter(has_most_votes)
         .or_else(|| vote_counts.iter().find(|(_, votes)| **votes == max_votes).map(|(ip, _)| *ip))
         .or_else(default_route)
         .or_else(|| all.iter().map(|local| local.ip).find(local))
@@ -93,28 +94,28 @@ fn choose_address(
 }
 
 impl LocalAddress {
-    /// Returns whether `other` is in the same subnet as this address.
-    fn is_on_link(&self, other: IpAddr) -> bool {
-        match (self.ip, self.mask, other) {
-            (IpAddr::V4(ip), IpAddr::V4(mask), IpAddr::V4(other)) => {
-                ip.to_bits() & mask.to_bits() == other.to_bits() & mask.to_bits()
+    /// Returns whether `peer` is in the same subnet as this address.
+    fn is_on_link(&self, peer: IpAddr) -> bool {
+        match (self.ip, self.mask, peer) {
+            (IpAddr::V4(ip), IpAddr::V4(mask), IpAddr::V4(peer)) => {
+                ip.to_bits() & mask.to_bits() == peer.to_bits() & mask.to_bits()
             }
-            (IpAddr::V6(ip), IpAddr::V6(mask), IpAddr::V6(other)) => {
-                ip.to_bits() & mask.to_bits() == other.to_bits() & mask.to_bits()
+            (IpAddr::V6(ip), IpAddr::V6(mask), IpAddr::V6(peer)) => {
+                ip.to_bits() & mask.to_bits() == peer.to_bits() & mask.to_bits()
             }
             _ => false,
         }
     }
 }
 
-/// Returns the source address that this node would use to reach `other`.
-fn source_address(other: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr = match other {
+/// Returns the source address that this node would use to reach `peer`.
+fn source_address(peer: SocketAddr) -> Option<IpAddr> {
+    let unspecified: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(other).ok()?;
+    let socket = UdpSocket::bind((unspecified, 0)).ok()?;
+    socket.connect(peer).ok()?;
     let ip = socket.local_addr().ok()?.ip().to_canonical();
     is_usable(ip).then_some(ip)
 }
@@ -189,8 +190,8 @@ mod tests {
         let at = |ip: &str| SocketAddr::new(ip.parse().unwrap(), 7443);
         // The first interface is a virtual machine's uplink and has the default route.
         let all = [local("10.0.2.15"), local("10.77.0.1")];
-        let speaks = |other: SocketAddr| {
-            let on_link = other.ip().to_string().starts_with("10.77.0.");
+        let source_for = |peer: SocketAddr| {
+            let on_link = peer.ip().to_string().starts_with("10.77.0.");
             Some(if on_link { "10.77.0.1" } else { "10.0.2.15" }.parse().unwrap())
         };
         let advertised = |ip: &str| AdvertisedAddress { host: ip.into(), ip: ip.into() };
@@ -205,14 +206,18 @@ mod tests {
             (&[vec![at("127.0.0.1")]], "10.0.2.15", "10.0.2.15"),
         ];
         for (on_link, before, want) in rows {
-            let found = choose_address(&all, on_link, &advertised(before), speaks);
-            assert_eq!(found, Some(want.parse().unwrap()), "{on_link:?}");
+            let address = choose_address(&all, on_link, &advertised(before), source_for);
+            assert_eq!(address, Some(want.parse().unwrap()), "{on_link:?}");
         }
-        assert_eq!(choose_address(&[], &[], &advertised("10.77.0.1"), speaks), Some(all[1].ip));
+        assert_eq!(choose_address(&[], &[], &advertised("10.77.0.1"), source_for), Some(all[1].ip));
         // Two nodes on one host share its only address.
-        let found =
-            choose_address(&all[..1], &[vec![at("10.0.2.15")]], &advertised("10.0.2.15"), speaks);
-        assert_eq!(found, Some(all[0].ip));
+        let address = choose_address(
+            &all[..1],
+            &[vec![at("10.0.2.15")]],
+            &advertised("10.0.2.15"),
+            source_for,
+        );
+        assert_eq!(address, Some(all[0].ip));
     }
 
     #[test]

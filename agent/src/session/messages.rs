@@ -182,7 +182,7 @@ async fn send_loop(
     let mut sent = BTreeSet::new();
     let mut removed = reconciling.removed.clone();
     let mut reported_removed = BTreeSet::new();
-    let mut of_images = ImageReporter::of(images);
+    let mut image_reporter = ImageReporter::of(images);
     let mut port_scans = tokio::time::interval(PORT_SCAN_INTERVAL);
     port_scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Run the first scan now instead of on the interval's first tick.
@@ -203,12 +203,13 @@ async fn send_loop(
             write_frame(&mut send, &ToMaster::Statuses(unsent)).await?;
         }
         let all_removed = removed.borrow_and_update().clone();
-        let newly_removed: Vec<VolumeId> = all_removed.difference(&reported_removed).cloned().collect();
+        let newly_removed: Vec<VolumeId> =
+            all_removed.difference(&reported_removed).cloned().collect();
         if !newly_removed.is_empty() {
             write_frame(&mut send, &ToMaster::VolumesRemoved(newly_removed)).await?;
         }
         reported_removed = all_removed;
-        of_images.send_updates(&mut send).await?;
+        image_reporter.send_updates(&mut send).await?;
         let reading = hardware.borrow_and_update().clone();
         let now = Agent { reach: agent.reach.clone(), ..with_hardware(context.bare, &reading) };
         if now != *agent || moved {
@@ -244,7 +245,7 @@ async fn send_loop(
             Ok(()) = serves.changed() => {}
             Ok(()) = numbered.changed() => {}
             Ok(()) = hardware.changed() => {}
-            () = of_images.changed() => {}
+            () = image_reporter.changed() => {}
             Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
             _ = port_scans.tick() => {
                 offers.scan_ports();
@@ -268,10 +269,10 @@ struct ImageReporter<'a> {
 
 impl<'a> ImageReporter<'a> {
     fn of(images: &'a Exchange) -> Self {
-        let (inquiries, local_images) = (images.query_changes(), images.held());
+        let (queries, local_images) = (images.query_changes(), images.held());
         Self {
             queries: images.register_session(),
-            requests: inquiries,
+            requests: queries,
             local_images,
             reported: Arc::default(),
         }

@@ -38,11 +38,11 @@ pub(super) async fn serve(
             );
         };
         tokio::pin!(reading);
-        let mut read = false;
+        let mut input_done = false;
         let exit = loop {
             tokio::select! {
                 exit = session.wait() => break exit,
-                () = &mut reading, if !read => read = true,
+                () = &mut reading, if !input_done => input_done = true,
                 Some((rows, columns)) = sizes.recv() => {
                     if let Err(error) = session.resize(rows, columns) {
                         tracing::debug!(%error, "failed to resize terminal");
@@ -50,7 +50,7 @@ pub(super) async fn serve(
                 }
             }
         };
-        if !read {
+        if !input_done {
             // Any later output comes from a child that outlived the command, and is dropped.
             let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
         }
@@ -67,7 +67,7 @@ pub(super) async fn serve(
     };
     tokio::select! {
         // Wait for both the command to exit and its output to be written.
-        (written, ()) = async { tokio::join!(write_all(frames, send), command) } => written,
+        (result, ()) = async { tokio::join!(write_all(frames, send), command) } => result,
         // When the reader is gone, dropping the session kills the command.
         Err(error) = take_input(receive, stdin, resizes) => Err(error.into()),
     }

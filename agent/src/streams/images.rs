@@ -28,8 +28,8 @@ pub(super) async fn load(
     let progress = move |line| {
         let _ = notes.try_send(line);
     };
-    let (counted, read) = CountingReader::new(receive);
-    let loading = images.load(counted, naming, &progress);
+    let (reader, bytes_read) = CountingReader::new(receive);
+    let loading = images.load(reader, naming, &progress);
     tokio::pin!(loading);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -42,7 +42,7 @@ pub(super) async fn load(
             },
             Some(line) = lines.recv() => write_frame(send, &LoadProgress::Note(line)).await?,
             _ = ticks.tick() => {
-                let now = read.load(Ordering::Relaxed);
+                let now = bytes_read.load(Ordering::Relaxed);
                 if now != reported {
                     reported = now;
                     write_frame(send, &LoadProgress::Read(now)).await?;
@@ -53,7 +53,7 @@ pub(super) async fn load(
     while let Ok(line) = lines.try_recv() {
         write_frame(send, &LoadProgress::Note(line)).await?;
     }
-    write_frame(send, &LoadProgress::Read(read.load(Ordering::Relaxed))).await?;
+    write_frame(send, &LoadProgress::Read(bytes_read.load(Ordering::Relaxed))).await?;
     Ok(write_frame(send, &last).await?)
 }
 
@@ -65,8 +65,8 @@ pub(super) struct CountingReader<R> {
 
 impl<R> CountingReader<R> {
     pub(super) fn new(inner: R) -> (Self, Arc<AtomicU64>) {
-        let read = Arc::new(AtomicU64::new(0));
-        (CountingReader { inner: Box::pin(inner), read: Arc::clone(&read) }, read)
+        let bytes_read = Arc::new(AtomicU64::new(0));
+        (CountingReader { inner: Box::pin(inner), read: Arc::clone(&bytes_read) }, bytes_read)
     }
 }
 

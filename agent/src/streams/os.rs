@@ -78,8 +78,8 @@ impl InitClient {
             line.push(b'\n');
             stream.write_all(&line).await?;
             let mut response = String::new();
-            let read = stream.take(LINE_BYTES_MAX as u64);
-            BufReader::new(read).read_line(&mut response).await?;
+            let limited = stream.take(LINE_BYTES_MAX as u64);
+            BufReader::new(limited).read_line(&mut response).await?;
             Ok(serde_json::from_str(&response)?)
         };
         timeout(limit, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
@@ -198,8 +198,8 @@ pub(super) async fn stage(
         let busy = LoadProgress::Failed("another update is being written to this node".into());
         return Ok(write_frame(send, &busy).await?);
     };
-    let (counted, read) = CountingReader::new(file);
-    let taking = system.install(counted);
+    let (reader, bytes_read) = CountingReader::new(file);
+    let taking = system.install(reader);
     tokio::pin!(taking);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -211,7 +211,7 @@ pub(super) async fn stage(
                 Err(reason) => LoadProgress::Failed(reason),
             },
             _ = ticks.tick() => {
-                let now = read.load(Ordering::Relaxed);
+                let now = bytes_read.load(Ordering::Relaxed);
                 if now != reported {
                     reported = now;
                     write_frame(send, &LoadProgress::Read(now)).await?;
@@ -245,9 +245,9 @@ mod tests {
                     Request::Slots => (Reply::Slots(slots()), Vec::new()),
                     Request::Stage { path } => {
                         let content = std::fs::read(path).unwrap();
-                        let good = content.starts_with(b"good");
-                        let bad = Reply::Refused("not a bramble update file".into());
-                        (if good { Reply::Done } else { bad }, content)
+                        let valid = content.starts_with(b"good");
+                        let refusal = Reply::Refused("not a bramble update file".into());
+                        (if valid { Reply::Done } else { refusal }, content)
                     }
                     _ => (Reply::Done, Vec::new()),
                 };

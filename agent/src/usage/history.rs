@@ -31,11 +31,11 @@ impl History {
     pub fn record(&mut self, now: UsageReport) {
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
-        let busy = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
+        let cpu_milli = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
         let host = &now.host;
         let used = host.memory_bytes.saturating_sub(host.memory_available_bytes);
         let mut total = UsageStep {
-            cpu_milli: busy(last.host.busy_ms, host.busy_ms),
+            cpu_milli: cpu_milli(last.host.busy_ms, host.busy_ms),
             memory_kib: clamp(used >> 10),
             ..UsageStep::default()
         };
@@ -43,7 +43,7 @@ impl History {
         for task in &now.tasks {
             let before = last.tasks.iter().find(|before| before.id == task.id);
             let step = apps.entry(task.app.clone()).or_default();
-            step.cpu_milli += busy(before.map_or(0, |before| before.busy_ms), task.busy_ms);
+            step.cpu_milli += cpu_milli(before.map_or(0, |before| before.busy_ms), task.busy_ms);
             step.memory_kib += clamp(task.memory_bytes >> 10);
         }
         for (app, traffic) in &now.traffic {
@@ -101,8 +101,8 @@ fn mean(steps: &[UsageStep]) -> UsageStep {
     let mut sum = UsageStep::default();
     steps.iter().for_each(|step| sum.add(step));
     let count = steps.len().max(1) as u64;
-    let mean = |of: fn(&UsageStep) -> u32| {
-        clamp(steps.iter().map(|step| u64::from(of(step))).sum::<u64>() / count)
+    let mean = |field: fn(&UsageStep) -> u32| {
+        clamp(steps.iter().map(|step| u64::from(field(step))).sum::<u64>() / count)
     };
     UsageStep { cpu_milli: mean(|s| s.cpu_milli), memory_kib: mean(|s| s.memory_kib), ..sum }
 }
@@ -110,22 +110,22 @@ fn mean(steps: &[UsageStep]) -> UsageStep {
 /// Returns the request statistics since the previous step.
 fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
     // A counter that went down means that the gateway was restarted.
-    let none = AppTraffic::default();
-    let before = before.filter(|before| before.requests <= now.requests).unwrap_or(&none);
+    let zero = AppTraffic::default();
+    let before = before.filter(|before| before.requests <= now.requests).unwrap_or(&zero);
     let latency = now.latency.iter().enumerate().map(|(bucket, count)| {
         count.saturating_sub(before.latency.get(bucket).copied().unwrap_or_default())
     });
-    let fresh = AppTraffic {
+    let delta = AppTraffic {
         requests: now.requests - before.requests,
         errors: now.errors.saturating_sub(before.errors),
         latency: latency.collect(),
         ..AppTraffic::default()
     };
-    let latency = if fresh.requests == 0 { Some(0) } else { fresh.percentile_ms(99) };
+    let latency = if delta.requests == 0 { Some(0) } else { delta.percentile_ms(99) };
     UsageStep {
-        requests: clamp(fresh.requests),
-        errors: clamp(fresh.errors),
-        latency_ms: clamp(latency.unwrap_or(1 << fresh.latency.len().min(31))),
+        requests: clamp(delta.requests),
+        errors: clamp(delta.errors),
+        latency_ms: clamp(latency.unwrap_or(1 << delta.latency.len().min(31))),
         ..UsageStep::default()
     }
 }
@@ -141,10 +141,10 @@ mod tests {
     use bramble_protocol::usage::{HostUsage, TaskUsage};
 
     fn measured(busy_ms: u64, requests: u64) -> UsageReport {
-        let task = |id: &str, share| TaskUsage {
+        let task = |id: &str, divisor| TaskUsage {
             id: TaskId::new(id),
             app: AppId::new("/web"),
-            busy_ms: busy_ms / share,
+            busy_ms: busy_ms / divisor,
             memory_bytes: 1 << 20,
         };
         let traffic = AppTraffic {

@@ -40,8 +40,8 @@ pub struct Fixture {
 }
 
 /// Fails the test with `message` unless the condition holds.
-pub fn expect(holds: bool, message: impl Into<String>) -> Outcome {
-    if holds { Ok(()) } else { Err(message.into()) }
+pub fn expect(condition: bool, message: impl Into<String>) -> Outcome {
+    if condition { Ok(()) } else { Err(message.into()) }
 }
 
 pub fn text(error: impl std::fmt::Display) -> String {
@@ -164,11 +164,11 @@ impl Fixture {
 }
 
 /// Polls a condition until it holds. Fails after `TEST_TIMEOUT`.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
+pub fn until(description: &str, mut condition: impl FnMut() -> bool) -> Outcome {
     let deadline = Instant::now() + TEST_TIMEOUT;
-    while !holds() {
+    while !condition() {
         if Instant::now() > deadline {
-            return Err(format!("timed out waiting for {what}"));
+            return Err(format!("timed out waiting for {description}"));
         }
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -262,19 +262,19 @@ impl LeakCheck {
     pub fn assert_no_leaks(&self) -> Outcome {
         let hierarchies = bramble_agent::runtime::cgroup::Hierarchies::detect().map_err(text)?;
         let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
-        let mut left = Vec::new();
+        let mut leaks = Vec::new();
         for mount in mounts {
             let parent = mount.join(self.parent.trim_start_matches('/'));
             for entry in fs::read_dir(&parent).into_iter().flatten().flatten() {
                 if entry.path().is_dir() {
-                    left.push(entry.path());
+                    leaks.push(entry.path());
                 }
             }
         }
         let group = hierarchies.task(&self.parent);
         group.kill_all().and_then(|()| group.remove()).map_err(text)?;
         let mountinfo = fs::read_to_string("/proc/self/mountinfo").map_err(text)?;
-        expect(left.is_empty(), format!("cgroups are left: {left:?}"))?;
+        expect(leaks.is_empty(), format!("cgroups are left: {leaks:?}"))?;
         let dir = self.dir.display().to_string();
         expect(!mountinfo.contains(&dir), "mounts are left")
     }

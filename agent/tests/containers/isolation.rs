@@ -282,8 +282,9 @@ fn exec_on_a_terminal(fixture: Fixture) -> Outcome {
         let code = session.wait().await.map_err(text)?;
         Ok((code, String::from_utf8_lossy(&out).replace('\r', "")))
     })??;
-    let good = out.contains("/dev/pts/0") && out.contains("44 88") && out.contains("got word");
-    expect(code == 3 && good && out.contains("xterm"), format!("{code} {out}"))?;
+    let output_matches =
+        out.contains("/dev/pts/0") && out.contains("44 88") && out.contains("got word");
+    expect(code == 3 && output_matches && out.contains("xterm"), format!("{code} {out}"))?;
     fixture.block(handle.stop(0))?.map_err(text)?;
     fixture.exited(&mut handle)?;
     fixture.clean("t")

@@ -128,9 +128,9 @@ fn executor_death_takes_the_container(fixture: Fixture) -> Outcome {
         fixture.clean(id)?;
     }
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")?;
-    let work = fixture.dir.path().join("work");
-    let left = std::fs::read_dir(work).map_err(text)?.count();
-    expect(left == 0, format!("{left} overlay directories are left"))
+    let work_dir = fixture.dir.path().join("work");
+    let leftovers = std::fs::read_dir(work_dir).map_err(text)?.count();
+    expect(leftovers == 0, format!("{leftovers} overlay directories are left"))
 }
 
 fn container_death_is_an_exit(fixture: Fixture) -> Outcome {
@@ -164,8 +164,8 @@ fn a_new_agent_adopts(fixture: Fixture) -> Outcome {
     let executor = fixture.executor_of("t")?;
     wait_dead(executor)?;
     fixture.clean("t")?;
-    let never = fixture.block(second.adopt("never"))?.map_err(text)?;
-    expect(matches!(never, Adopted::Dead), format!("{never:?}"))
+    let unknown = fixture.block(second.adopt("never"))?.map_err(text)?;
+    expect(matches!(unknown, Adopted::Dead), format!("{unknown:?}"))
 }
 
 fn long_task_ids(fixture: Fixture) -> Outcome {

@@ -118,15 +118,15 @@ fn limits_change(fixture: Fixture) -> Outcome {
     let init = handle.init();
     let unified = fixture.runtime.hierarchies().is_unified();
     let file = |controller, v1, v2| cgroup_file(&fixture, "t", controller, v1, v2);
-    let (half, none) = match unified {
+    let (half_cpu, unlimited) = match unified {
         true => ("50000 100000", "max 100000"),
         false => ("50000", "-1"),
     };
     let sizes = [
-        (Some(96), 2000, Some(500), half),
-        (Some(16), 500, None, none),
-        (None, 1000, Some(500), half),
-        (Some(32), 1000, None, none),
+        (Some(96), 2000, Some(500), half_cpu),
+        (Some(16), 500, None, unlimited),
+        (None, 1000, Some(500), half_cpu),
+        (Some(32), 1000, None, unlimited),
     ];
     let shares = |milli: u64| match (unified, milli) {
         (false, milli) => (milli * 1024 / 1000).to_string(),
@@ -150,12 +150,12 @@ fn limits_change(fixture: Fixture) -> Outcome {
         }
         let weight = file("cpu", "cpu.shares", "cpu.weight")?;
         expect(weight == shares(milli), format!("{milli}: {weight}"))?;
-        let found = file("cpu", "cpu.cfs_quota_us", "cpu.max")?;
-        expect(found == quota, found)?;
-        if let (false, Ok(both), Some(mib)) =
+        let actual = file("cpu", "cpu.cfs_quota_us", "cpu.max")?;
+        expect(actual == quota, actual)?;
+        if let (false, Ok(memsw), Some(mib)) =
             (unified, file("memory", "memory.memsw.limit_in_bytes", ""), mib)
         {
-            expect(both == (mib * MIB).to_string(), both)?;
+            expect(memsw == (mib * MIB).to_string(), memsw)?;
         }
     }
     expect(handle.init() == init && handle.phase().is_some(), "the same process")?;
@@ -206,8 +206,8 @@ fn swap_is_no_way_out(fixture: Fixture) -> Outcome {
         }
         // v1 counts memory and swap together.
         (false, true) => {
-            let both = limit()?;
-            expect(both == (64 * MIB).to_string(), both)?;
+            let memsw = limit()?;
+            expect(memsw == (64 * MIB).to_string(), memsw)?;
         }
         (false, false) => println!("    this kernel does not account swap"),
     }

@@ -45,14 +45,15 @@ fn main() -> ExitCode {
     }
     let exact = args.iter().any(|a| a == "--exact");
     let filters: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let chosen = |case: &&Case| {
+    let is_selected = |case: &&Case| {
         filters.is_empty()
             || filters.iter().any(|w| if exact { case.name == *w } else { case.name.contains(*w) })
     };
     if !fixture::is_usable() {
         return skip();
     }
-    let failed: Vec<&str> = cases().filter(chosen).filter(|c| !passes(c)).map(|c| c.name).collect();
+    let failed: Vec<&str> =
+        cases().filter(is_selected).filter(|c| !passes(c)).map(|c| c.name).collect();
     if failed.is_empty() {
         return ExitCode::SUCCESS;
     }

@@ -18,10 +18,15 @@ pub const CASES: &[Case] = &[
     Case { name: "directories_are_shared_by_users_and_modes", run: directories_are_shared },
 ];
 
-fn networked(fixture: &Fixture, id: &str, line: &str, of: Option<ProcessKey>) -> Outcome<Launch> {
+fn networked(
+    fixture: &Fixture,
+    id: &str,
+    line: &str,
+    network_owner: Option<ProcessKey>,
+) -> Outcome<Launch> {
     let mut launch = fixture.image(id, TaskCommand::Shell(line.into()))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
-    launch.pod.network_of = of;
+    launch.pod.network_of = network_owner;
     Ok(launch)
 }
 
@@ -54,8 +59,9 @@ fn end(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
 fn a_network_is_shared(fixture: Fixture) -> Outcome {
     let wait = "echo up; while [ ! -f /mnt/mesos/sandbox/go ]; do sleep 0.05; done";
     let mut first = fixture.start(networked(&fixture, "first", wait, None)?)?;
-    let of = Some(first.init());
-    let mut second = fixture.start(networked(&fixture, "second", "sleep 1000; true", of)?)?;
+    let network_owner = Some(first.init());
+    let mut second =
+        fixture.start(networked(&fixture, "second", "sleep 1000; true", network_owner)?)?;
     let host = network_of(std::process::id() as i32)?;
     let shared = network_of(first.init().pid)?;
     expect(shared != host, "a network of its own")?;
@@ -71,8 +77,9 @@ fn a_network_is_shared(fixture: Fixture) -> Outcome {
     expect(network_of(second.init().pid)? == shared, "it stays")?;
     let output = exec(&fixture, "second", "readlink /proc/self/ns/net; ls /sys/class/net")?;
     expect(output == format!("{shared}\nlo\n"), output)?;
-    let of = Some(second.init());
-    let mut third = fixture.start(networked(&fixture, "third", "sleep 1000; true", of)?)?;
+    let network_owner = Some(second.init());
+    let mut third =
+        fixture.start(networked(&fixture, "third", "sleep 1000; true", network_owner)?)?;
     expect(network_of(third.init().pid)? == shared, "by any of them")?;
     end(&fixture, "second", &mut second)?;
     end(&fixture, "third", &mut third)

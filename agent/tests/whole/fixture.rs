@@ -38,9 +38,9 @@ pub fn own_network() -> Outcome {
         return Err(format!("{BUSYBOX} (busybox-static) is missing"));
     }
     unshare(CloneFlags::CLONE_NEWNET).map_err(|e| format!("unshare: {e}"))?;
-    let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
-    let up = up.map_err(|e| format!("ip (iproute2): {e}"))?;
-    if up.success() { Ok(()) } else { Err("failed to bring up lo".into()) }
+    let status = Command::new("ip").args(["link", "set", "lo", "up"]).status();
+    let status = status.map_err(|e| format!("ip (iproute2): {e}"))?;
+    if status.success() { Ok(()) } else { Err("failed to bring up lo".into()) }
 }
 
 pub struct Fixture {

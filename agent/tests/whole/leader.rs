@@ -102,9 +102,9 @@ impl LeaderSession {
         predicate: impl Fn(&TaskStatus) -> bool,
     ) -> Outcome<TaskStatus> {
         loop {
-            let of_task = |s: &&TaskStatus| s.task_id.as_str().starts_with(name);
-            let last = self.statuses.iter().rev().find(of_task);
-            if let Some(found) = self.statuses.iter().filter(of_task).find(|s| predicate(s)) {
+            let is_for_task = |s: &&TaskStatus| s.task_id.as_str().starts_with(name);
+            let last = self.statuses.iter().rev().find(is_for_task);
+            if let Some(found) = self.statuses.iter().filter(is_for_task).find(|s| predicate(s)) {
                 return Ok(found.clone());
             }
             if let Some(last) = last.filter(|last| last.state.is_terminal()) {

@@ -45,10 +45,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let filters: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let chosen =
+    let selected =
         |name: &&str| filters.is_empty() || filters.iter().any(|w| name.contains(w.as_str()));
-    let chosen: Vec<&str> = NAMES.into_iter().filter(chosen).collect();
-    if chosen.is_empty() {
+    let selected: Vec<&str> = NAMES.into_iter().filter(selected).collect();
+    if selected.is_empty() {
         return ExitCode::SUCCESS;
     }
     if let Err(why) = fixture::own_network() {
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         let ci = std::env::var("CI").as_deref() == Ok("true");
         return if ci { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
-    let passed: Vec<bool> = chosen.into_iter().map(passes).collect();
+    let passed: Vec<bool> = selected.into_iter().map(passes).collect();
     if passed.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
@@ -197,6 +197,6 @@ async fn load_image(parts: &Fixture, session: &LeaderSession) -> Outcome {
     }
 }
 
-fn expect(holds: bool, message: impl Into<String>) -> Outcome {
-    if holds { Ok(()) } else { Err(message.into()) }
+fn expect(condition: bool, message: impl Into<String>) -> Outcome {
+    if condition { Ok(()) } else { Err(message.into()) }
 }

@@ -70,13 +70,13 @@ fn website(port: u16) -> Assignment {
         ignore_http_1xx: false,
         ip_protocol: None,
     };
-    let inside = HealthCheck {
+    let command_check = HealthCheck {
         kind: HealthCheckKind::Command,
         command: Some("test -f html/index.html".into()),
         ..check.clone()
     };
     web.spec.health_checks = vec![check];
-    writer.spec.health_checks = vec![inside];
+    writer.spec.health_checks = vec![command_check];
     let mut pod = pod_of(instance, vec![once, web, writer]);
     let published = PublishedPort { host_port: port, container_port: 80, tcp: true, udp: false };
     pod.spec.network = TaskNetwork::Bridge(vec![published]);
@@ -138,13 +138,13 @@ async fn inspect_containers(session: &LeaderSession, pod: &Assignment) -> Outcom
                   busybox wget -qO- http://127.0.0.1/";
     let web = run(session, id_of(pod, 1), &["/bin/busybox", "sh", "-c", web]).await?;
     let writer = run(session, id_of(pod, 2), &["/bin/sh", "-c", writer]).await?;
-    let (of_web, of_writer): (Vec<&str>, Vec<&str>) =
+    let (web_lines, writer_lines): (Vec<&str>, Vec<&str>) =
         (web.lines().collect(), writer.lines().collect());
-    let good = of_web.get(2..) == Some(&["served", "read-only"][..])
-        && of_writer.get(2..) == Some(&["served", "served"][..]);
-    expect(good, format!("{web:?} {writer:?}"))?;
-    let own_processes = of_web[0] != of_writer[0];
-    expect(own_processes && of_web[1] == of_writer[1], format!("{web:?} {writer:?}"))?;
+    let output_matches = web_lines.get(2..) == Some(&["served", "read-only"][..])
+        && writer_lines.get(2..) == Some(&["served", "served"][..]);
+    expect(output_matches, format!("{web:?} {writer:?}"))?;
+    let separate_pid_ns = web_lines[0] != writer_lines[0];
+    expect(separate_pid_ns && web_lines[1] == writer_lines[1], format!("{web:?} {writer:?}"))?;
     let logs = session.read_log(id_of(pod, 2)).await?;
     expect(logs == "written\n", format!("logs: {logs:?}"))?;
     Ok([web, writer])
@@ -180,9 +180,9 @@ async fn nothing_runs(parts: &Fixture) -> Outcome {
     while !parts.leftovers()?.is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let work = parts.dir.path().join("data/work");
-    let left = std::fs::read_dir(work).map_err(text)?.count();
-    expect(left == 0, format!("{left} work directories are left"))
+    let work_dir = parts.dir.path().join("data/work");
+    let leftovers = std::fs::read_dir(work_dir).map_err(text)?.count();
+    expect(leftovers == 0, format!("{leftovers} work directories are left"))
 }
 
 /// A missing image and a missing program: the error names them, and no other container is left.
@@ -203,12 +203,12 @@ async fn starts_that_fail(parts: &Fixture, session: &mut LeaderSession) -> Outco
     let file = pod_of("nofile.instance-3", vec![good, missing]);
     let good = id_of(&file, 0).clone();
     session.assign(None, vec![image, file]).await?;
-    for (name, begins, holds) in [
+    for (name, begins, fragment) in [
         ("noimage", "container absent: ", "127.0.0.1:1/nothing:here"),
         ("nofile", "container missing: ", "/no/such/file"),
     ] {
         let failed = session.until(name, TaskState::Failed).await?;
-        let matches = failed.message.starts_with(begins) && failed.message.contains(holds);
+        let matches = failed.message.starts_with(begins) && failed.message.contains(fragment);
         expect(matches, failed.message)?;
     }
     nothing_runs(parts).await?;

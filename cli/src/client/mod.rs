@@ -359,11 +359,11 @@ mod tests {
             ("http://", None),
             ("ftp://pi", None),
         ] {
-            let found = Target::from_url(url, &Logins::default());
-            match (found, expected) {
+            let target = Target::from_url(url, &Logins::default());
+            match (target, expected) {
                 (Ok(Target::Tcp(address)), Some(expected)) => assert_eq!(address, expected),
                 (Err(error), None) => assert!(error.to_string().contains(url), "{error}"),
-                (found, _) => panic!("{url}: {found:?}"),
+                (target, _) => panic!("{url}: {target:?}"),
             }
         }
     }

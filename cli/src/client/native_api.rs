@@ -5,10 +5,10 @@ use super::marathon::DeploymentResult;
 use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::native::{
-    AgentPatch, AgentView, AppHistory, DeploymentView, DrainView, HostCertificates, HttpsAuthority,
-    ImageView, JobDetails, JobSummary, LocalNode, MasterView, NewToken, NodeUsageView, OsView,
-    RemovedNode, RunStarted, SecretView, Secrets, Status, TaskExitView, Token, UserView, Users,
-    VolumeView, WhoAmI, Why,
+    AgentPatch, AgentView, AppHistory, DeploymentView, DrainView, HostCertificates,
+    HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView, NewToken,
+    NodeUsageView, OsView, RemovedNode, RunStarted, SecretView, Secrets, Status, TaskExitView,
+    Token, UserView, Users, VolumeView, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -223,7 +223,7 @@ impl Client {
         self.native(Method::DELETE, &path, None).await
     }
 
-    pub async fn https_ca(&self) -> ApiResult<HttpsAuthority> {
+    pub async fn https_ca(&self) -> ApiResult<HttpsCaResponse> {
         self.native(Method::GET, "/v1/bramble/https-authority", None).await
     }
 

@@ -41,9 +41,9 @@ impl EchoGuard {
     /// Disables echo on standard input.
     pub fn begin() -> Result<Self> {
         let original = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
-        let mut silent = original.clone();
-        silent.local_flags.remove(LocalFlags::ECHO);
-        termios::tcsetattr(stdin(), SetArg::TCSAFLUSH, &silent)
+        let mut no_echo = original.clone();
+        no_echo.local_flags.remove(LocalFlags::ECHO);
+        termios::tcsetattr(stdin(), SetArg::TCSAFLUSH, &no_echo)
             .context("failed to disable terminal echo")?;
         Ok(Self { original })
     }
@@ -87,6 +87,6 @@ nix::ioctl_read_bad!(window_size, libc::TIOCGWINSZ, libc::winsize);
 pub fn size() -> (u16, u16) {
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: TIOCGWINSZ writes one winsize through the pointer, which lives until the call ends.
-    let read = unsafe { window_size(libc::STDIN_FILENO, &raw mut size) };
-    if read.is_ok() && size.ws_row > 0 { (size.ws_row, size.ws_col) } else { (24, 80) }
+    let result = unsafe { window_size(libc::STDIN_FILENO, &raw mut size) };
+    if result.is_ok() && size.ws_row > 0 { (size.ws_row, size.ws_col) } else { (24, 80) }
 }

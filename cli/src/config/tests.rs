@@ -13,19 +13,19 @@ fn resolve(args: &NodeArgs, env: &[(&str, &str)], file: &str) -> Result<Settings
 fn flag_beats_variable_beats_file_beats_default() {
     let args = NodeArgs { http: Some("1.1.1.1:1".into()), ..NodeArgs::default() };
     let env = [("BRAMBLE_HTTP", "2.2.2.2:2"), ("BRAMBLE_NAME", "pi-1")];
-    let found = resolve(&args, &env, "name = \"pi-2\"\nopen-api = true").expect("resolves");
-    assert_eq!(found.values["http"], ("1.1.1.1:1".into(), "flag".into()));
-    assert_eq!(found.values["name"], ("pi-1".into(), "BRAMBLE_NAME".into()));
-    assert_eq!(found.values["open-api"], ("true".into(), "file".into()));
-    assert_eq!(found.values["run-dir"], (RUN_DIR.into(), "default".into()));
+    let settings = resolve(&args, &env, "name = \"pi-2\"\nopen-api = true").expect("resolves");
+    assert_eq!(settings.values["http"], ("1.1.1.1:1".into(), "flag".into()));
+    assert_eq!(settings.values["name"], ("pi-1".into(), "BRAMBLE_NAME".into()));
+    assert_eq!(settings.values["open-api"], ("true".into(), "file".into()));
+    assert_eq!(settings.values["run-dir"], (RUN_DIR.into(), "default".into()));
     let (args, table) = (NodeArgs::default(), toml::Table::new());
     let variable = |key: &str| (key == RUN_DIR_VARIABLE).then(|| "/there".to_string());
     for (flag, from) in [(None, RUN_DIR_VARIABLE), (Some(Path::new(RUN_DIR)), "flag")] {
-        let found = Settings::from_sources(&args, flag, variable, &table, "file");
-        assert_eq!(found.expect("resolves").values["run-dir"].1, from);
+        let settings = Settings::from_sources(&args, flag, variable, &table, "file");
+        assert_eq!(settings.expect("resolves").values["run-dir"].1, from);
     }
-    assert_eq!(found.values["quic"], ("0.0.0.0:7443".into(), "default".into()));
-    assert!(found.node().expect("good").rebalance);
+    assert_eq!(settings.values["quic"], ("0.0.0.0:7443".into(), "default".into()));
+    assert!(settings.node().expect("good").rebalance);
     let args = NodeArgs { no_rebalance: true, ..NodeArgs::default() };
     let off = resolve(&args, &[], "rebalance = true").expect("resolves");
     assert!(!off.node().expect("good").rebalance, "the flag beats the file");
@@ -78,8 +78,8 @@ fn an_empty_token_does_not_bootstrap_a_cluster() {
             assert!(error.contains(expected), "{expected}: {error}");
         }
     }
-    let none = resolve(&NodeArgs::default(), &[], "").expect("resolves");
-    assert!(none.node().expect("good").token.is_none());
+    let defaults = resolve(&NodeArgs::default(), &[], "").expect("resolves");
+    assert!(defaults.node().expect("good").token.is_none());
 }
 
 #[test]

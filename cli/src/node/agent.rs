@@ -62,7 +62,7 @@ impl RunningAgent {
             self.handle.stop_gateway().await;
         }
         if !down {
-            print_best_effort(&super::banner::left_running(tasks));
+            print_best_effort(&super::banner::shutdown_message(tasks));
             if leases {
                 print_best_effort(&super::banner::lease_warning());
             }

@@ -20,7 +20,7 @@ pub fn up(
         return agent(config, http);
     }
     let url = format!("http://{}", display_address(http));
-    let open = if config.open_api {
+    let api_line = if config.open_api {
         "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
         "API    open to this host; remote access requires a user (bramble user add)"
@@ -32,7 +32,7 @@ pub fn up(
         None => "run `bramble token` as root to get the join token".into(),
     };
     format!(
-        "bramble {version} is up: {url}\n{open}\nsocket {socket} (root only)\njoin   \
+        "bramble {version} is up: {url}\n{api_line}\nsocket {socket} (root only)\njoin   \
          {join}\ntry    curl -i -H 'Content-Type: application/json' -d '{HELLO}' \
          {url}/v2/apps\n",
         version = env!("CARGO_PKG_VERSION"),
@@ -57,7 +57,7 @@ fn display_address(http: SocketAddr) -> String {
 }
 
 /// Returns the shutdown message, with the number of tasks that keep running.
-pub fn left_running(tasks: usize) -> String {
+pub fn shutdown_message(tasks: usize) -> String {
     match tasks {
         0 => "bramble has stopped; no apps were running here\n".into(),
         1 => "bramble has stopped; 1 task keeps running. Run `bramble up` to manage it again \

@@ -211,10 +211,10 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
 
 /// Re-executes the process with the same arguments, which closes all open files.
 ///
-/// Removes `seen_file`: it lists this node and possibly another node that abandoned its bootstrap,
+/// Removes `peer_cache`: it lists this node and possibly another node that abandoned its bootstrap,
 /// and trying those addresses would delay the next bootstrap.
-pub fn reexec(seen_file: &Path) -> anyhow::Error {
-    let _ = std::fs::remove_file(seen_file);
+pub fn reexec(peer_cache: &Path) -> anyhow::Error {
+    let _ = std::fs::remove_file(peer_cache);
     let arguments = std::env::args_os().skip(1);
     let failed = Command::new("/proc/self/exe").args(arguments).exec();
     anyhow::Error::new(failed).context("failed to restart the node")

@@ -11,20 +11,20 @@ const NAME_FILE: &str = "identity/name";
 
 /// Restores any file that fails to load from its backup copy.
 pub fn repair(data_dir: &Path) {
-    let spare = |file: &str| SpareCopy::of(data_dir.join(file));
+    let spare_copy = |file: &str| SpareCopy::of(data_dir.join(file));
     if Identity::load(&identity_dir(data_dir)).is_err() {
-        IDENTITY_FILES.iter().for_each(|file| spare(file).restore());
+        IDENTITY_FILES.iter().for_each(|file| spare_copy(file).restore());
     }
     if let Ok(Some(identity)) = Identity::load(&identity_dir(data_dir))
         && ClusterCa::load(&data_dir.join(CA_FILE), &identity.key).is_err()
     {
-        spare(CA_FILE).restore();
+        spare_copy(CA_FILE).restore();
     }
     let token = std::fs::read_to_string(data_dir.join(TOKEN_FILE)).unwrap_or_default();
     if token.trim().parse::<JoinToken>().is_err() {
-        spare(TOKEN_FILE).restore();
+        spare_copy(TOKEN_FILE).restore();
     }
-    spare(NAME_FILE).repair();
+    spare_copy(NAME_FILE).repair();
 }
 
 /// Updates the backup copies. Call this after the files have loaded successfully.

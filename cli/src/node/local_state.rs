@@ -7,7 +7,7 @@ use bramble_core::model::{
     AdvertisedAddress, AgentId, App, AppRecord, Instance, Pod, State, Task, TaskContainer,
     TaskState, Time,
 };
-use bramble_master::api::{LocalStateSource, UsageSource, TlsSource};
+use bramble_master::api::{LocalStateSource, TlsSource, UsageSource};
 use bramble_net::web_server_with;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::usage::UsageReport;
@@ -45,9 +45,7 @@ pub fn usage_source(
         Box::pin(async move {
             match agent {
                 Some(agent) => agent.measure().await,
-                None => {
-                    UsageReport { host: measure_host(&data, &sysfs), ..UsageReport::default() }
-                }
+                None => UsageReport { host: measure_host(&data, &sysfs), ..UsageReport::default() },
             }
         })
     })
@@ -109,7 +107,7 @@ fn state(
 fn task(
     local: &LocalTask,
     agent: &AgentId,
-    (host, reach): (&str, &AdvertisedAddress),
+    (host, advertised_address): (&str, &AdvertisedAddress),
     now: Time,
 ) -> Task {
     let assignment = &local.assignment;
@@ -130,7 +128,7 @@ fn task(
         ip: local.ip.clone(),
         healthy: local.healthy.filter(|_| local.state == TaskState::Running),
         containers: containers.collect(),
-        reach: reach.clone(),
+        reach: advertised_address.clone(),
         ..Task::staging(assignment.task_id.clone(), agent.clone(), host, staged_at)
     }
 }

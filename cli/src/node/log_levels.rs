@@ -156,12 +156,12 @@ impl LogLevels for Levels {
             return Err(LogLevelsError::Full);
         }
         // When temporary changes are stacked, the level from before the first change is restored.
-        let earlier = inner.temporary.remove(logger);
-        if let Some(earlier) = &earlier {
-            earlier.timer.abort();
+        let replaced = inner.temporary.remove(logger);
+        if let Some(replaced) = &replaced {
+            replaced.timer.abort();
         }
         if let Some(duration) = duration {
-            let before = earlier.map_or(previous, |earlier| earlier.before);
+            let before = replaced.map_or(previous, |replaced| replaced.before);
             let timer = self.restore_after(logger.to_string(), duration);
             inner.temporary.insert(logger.to_string(), Temporary { before, timer });
         }

@@ -100,11 +100,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let endpoint = Arc::new(endpoint(port, &key)?);
     let quic = endpoint.local_addr().context("failed to read the cluster port")?;
     let directory = Arc::new(Directory::default());
-    let seen_file = config.data_dir.join("masters-seen");
+    let peer_cache = config.data_dir.join("masters-seen");
     let bootstrapper = bootstrap::prepare(&config, role)?;
     let cluster = bootstrapper.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
-    let finder = PeerFinder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
+    let finder = PeerFinder::start(seed, &peer_cache, directory.clone(), cluster, quic).await?;
     let admission = async {
         match bootstrapper {
             Some(bootstrapper) => {
@@ -135,9 +135,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         name: config.name.clone(),
     };
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
-    let moves = links.clone();
-    let following = tokio::spawn(async move { moves.close_stale_links().await });
-    let own_state =
+    let links_handle = links.clone();
+    let cleanup_task = tokio::spawn(async move { links_handle.close_stale_links().await });
+    let state_source =
         local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
     directory.record(&local_id, role, reachable(quic));
     // The component that serves the API takes the listeners.
@@ -154,7 +154,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 links: links.clone(),
                 keys,
                 levels: levels.clone(),
-                local_state: Some(own_state.clone()),
+                local_state: Some(state_source.clone()),
                 agent_timeout: config.agent_timeout,
                 rebalance: config.rebalance,
                 voter_grace: config.voter_grace,
@@ -187,7 +187,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             key: &identity.key,
             masters: Arc::new(RemoteMasters::new(endpoint.clone(), links.clone())),
             links,
-            local_state: own_state,
+            local_state: state_source,
             levels,
             dismissal: endpoint.dismissal(),
             tls: local_state::https(agents.clone()),
@@ -195,7 +195,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         _ => None,
     };
     bootstrap::consume(&config, &announcement.cluster);
-    let announced = finder.announce(announcement).await;
+    let announcement_guard = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
     let web_ui_announcement = match streams::runs_from_image() {
         true => finder.announce_web_ui(&config.name, http).await,
@@ -228,7 +228,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Ok(())
         }
     };
-    drop((announced, web_ui_announcement));
+    drop((announcement_guard, web_ui_announcement));
     if let Some(relay) = relay {
         relay.stop().await;
     }
@@ -236,13 +236,13 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         agent.stop(&config).await;
     }
     accept_task.abort();
-    following.abort();
+    cleanup_task.abort();
     if let Some(master) = master {
         master.stop().await;
     }
     endpoint.close().await;
     if anew {
-        return Err(bootstrap::reexec(&seen_file));
+        return Err(bootstrap::reexec(&peer_cache));
     }
     result.map(|()| 0)
 }
@@ -264,8 +264,8 @@ fn endpoint(port: Port, key: &NodeKey) -> Result<Endpoint> {
 
 /// Resolves when the cluster reports that another host is using this node's key.
 async fn cloned(endpoint: &Endpoint) {
-    let mut verdict = endpoint.dismissal();
-    if verdict.wait_for(|dismissal| *dismissal == Some(Dismissal::Cloned)).await.is_err() {
+    let mut dismissal_rx = endpoint.dismissal();
+    if dismissal_rx.wait_for(|dismissal| *dismissal == Some(Dismissal::Cloned)).await.is_err() {
         std::future::pending().await
     }
 }

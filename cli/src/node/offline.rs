@@ -84,7 +84,7 @@ pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Res
         text.push_str(&agents_notice(&restored.agents));
     }
     text.push_str(&removed_masters_notice(&restored.removed));
-    text.push_str(&how_to_start(ran, data_dir));
+    text.push_str(&start_hint(ran, data_dir));
     print(&text)?;
     Ok(0)
 }
@@ -120,7 +120,7 @@ fn confirm(yes: bool, cluster_id: &str, made_at: Time) -> Result<()> {
     Ok(())
 }
 
-fn how_to_start(ran: bool, data_dir: &Path) -> String {
+fn start_hint(ran: bool, data_dir: &Path) -> String {
     let start = match ran {
         true => "the node was stopped; start it again unless a service manager does",
         false => "start the node",
@@ -170,7 +170,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
          {})\n{}{}",
         recovered.last_index,
         removed_masters_notice(&recovered.removed),
-        how_to_start(ran, data_dir)
+        start_hint(ran, data_dir)
     ))?;
     Ok(0)
 }

@@ -42,19 +42,19 @@ pub struct ProbeResults {
 }
 
 impl PeerFinder {
-    /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `seen_file`. If `cluster` is
+    /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `peer_cache`. If `cluster` is
     /// known, nodes of other clusters are ignored.
     ///
     /// # Errors
     /// The seed is not of the form `HOST:PORT`.
     pub async fn start(
         seed: Option<&str>,
-        seen_file: &Path,
+        peer_cache: &Path,
         directory: Arc<Directory>,
         cluster: Option<String>,
         quic: SocketAddr,
     ) -> Result<Self> {
-        let cached = std::fs::read_to_string(seen_file).unwrap_or_default();
+        let cached = std::fs::read_to_string(peer_cache).unwrap_or_default();
         let cached: Vec<SocketAddr> = cached
             .lines()
             .filter_map(|line| line.trim().parse().ok())
@@ -75,7 +75,7 @@ impl PeerFinder {
         }
         let cluster = Arc::new(cluster.map_or_else(OnceLock::new, OnceLock::from));
         let writing =
-            persist_addresses(directory.clone(), directory.changes(), seen_file.to_path_buf());
+            persist_addresses(directory.clone(), directory.changes(), peer_cache.to_path_buf());
         tasks.push(tokio::spawn(writing));
         let discovery = match Discovery::start(quic, is_container_link).await {
             Ok(discovery) => Some(discovery),
@@ -140,7 +140,7 @@ impl PeerFinder {
         // A node never changes its cluster.
         let _ = self.cluster.set(announcement.cluster.clone());
         match self.discovery.as_ref()?.announce(announcement).await {
-            Ok(announced) => Some(announced),
+            Ok(guard) => Some(guard),
             Err(error) => {
                 tracing::warn!(%error, "failed to announce this node over mDNS; other nodes need --join");
                 None
@@ -154,7 +154,7 @@ impl PeerFinder {
             return None;
         }
         match self.discovery.as_ref()?.announce_web_ui(name, http.port()).await {
-            Ok(announced) => Some(announced),
+            Ok(guard) => Some(guard),
             Err(error) => {
                 tracing::warn!(%error, name, "failed to announce hostname over mDNS");
                 None
@@ -189,14 +189,14 @@ async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot
 }
 
 async fn follow(mut browse: Browse, directory: Arc<Directory>, cluster: Arc<OnceLock<String>>) {
-    while let Some(found) = browse.next().await {
-        if cluster.get().is_some_and(|local_cluster| *local_cluster != found.cluster) {
+    while let Some(peer) = browse.next().await {
+        if cluster.get().is_some_and(|local_cluster| *local_cluster != peer.cluster) {
             continue;
         }
-        // Iterate in reverse: `found` lists the best address first, but the address recorded last
+        // Iterate in reverse: `peer` lists the best address first, but the address recorded last
         // is tried first.
-        for address in found.addresses.iter().rev() {
-            directory.record(&found.node_id, found.role, *address);
+        for address in peer.addresses.iter().rev() {
+            directory.record(&peer.node_id, peer.role, *address);
         }
     }
 }
@@ -207,16 +207,16 @@ async fn persist_addresses(
     mut changes: watch::Receiver<u64>,
     file: PathBuf,
 ) {
-    let mut written = String::new();
+    let mut persisted = String::new();
     while changes.changed().await.is_ok() {
         let masters = directory.masters().into_iter().take(ADDRESSES_MAX);
         let lines: String = masters.map(|(_, address)| format!("{address}\n")).collect();
-        if lines == written {
+        if lines == persisted {
             continue;
         }
         // No fsync is needed, because one round of mDNS rebuilds the file if it is lost.
         match std::fs::write(&file, &lines) {
-            Ok(()) => written = lines,
+            Ok(()) => persisted = lines,
             Err(error) => tracing::debug!(%error, "failed to save master addresses"),
         }
     }

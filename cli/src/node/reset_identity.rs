@@ -48,12 +48,12 @@ fn marker_path(data_dir: &Path) -> PathBuf {
     bootstrap::identity_dir(data_dir).join(CLONED_FILE)
 }
 
-fn cloned_error(mark: &Path) -> Error {
+fn cloned_error(marker: &Path) -> Error {
     anyhow!(
         "another node is using this node's key (cloned disk?). Run `bramble reset-identity` \
          here, then join with a token. To keep this node instead, shut down the other one \
          and delete {}",
-        mark.display()
+        marker.display()
     )
 }
 

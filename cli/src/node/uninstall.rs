@@ -94,24 +94,26 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
 /// Checks that a directory is safe to remove. A missing directory is not an error.
 fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     let display_path = directory.display();
-    let real = match directory.canonicalize() {
-        Ok(real) => real,
+    let canonical = match directory.canonicalize() {
+        Ok(canonical) => canonical,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => {
             return Err(error).with_context(|| format!("failed to resolve {display_path}"));
         }
     };
     let mut entries =
-        std::fs::read_dir(&real).with_context(|| format!("failed to list {display_path}"))?;
+        std::fs::read_dir(&canonical).with_context(|| format!("failed to list {display_path}"))?;
     let empty = entries.next().is_none();
-    let ours = marks.iter().any(|mark| real.join(mark).exists());
-    if PROTECTED_DIRS.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
+    let has_marker = marks.iter().any(|marker| canonical.join(marker).exists());
+    if PROTECTED_DIRS.iter().any(|protected| canonical == Path::new(protected))
+        || !(empty || has_marker)
+    {
         bail!("{display_path} is not a bramble directory; nothing was removed");
     }
     let mounts =
         std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     // Mounts of running tasks are in their own namespaces, so they do not appear in this table.
-    match mounted_below(&mounts, &real) {
+    match mounted_below(&mounts, &canonical) {
         Some(mount) => bail!(
             "{mount} is mounted below {display_path}, and its files would be lost; unmount it first. \
              Nothing was removed"
@@ -156,12 +158,12 @@ async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool>
     write!(out, "{prompt}Continue? (yes/no) ")
         .and_then(|()| out.flush())
         .context("failed to write the prompt")?;
-    let typed = tokio::task::spawn_blocking(|| {
+    let input = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)
     });
     tokio::select! {
-        typed = typed => Ok(typed.context("failed to prompt")?.context("failed to read input")?.trim() == "yes"),
+        input = input => Ok(input.context("failed to prompt")?.context("failed to read input")?.trim() == "yes"),
         _ = tokio::signal::ctrl_c() => Ok(false),
     }
 }
@@ -273,8 +275,8 @@ fn print_report(report: &Report, as_json: bool) -> Result<()> {
     if as_json {
         return print_json(&json!({ "removed": report.removed, "kept": report.kept }));
     }
-    let line = |what: &str, all: &[String]| -> String {
-        all.iter().map(|item| format!("{what} {item}\n")).collect()
+    let line = |label: &str, all: &[String]| -> String {
+        all.iter().map(|item| format!("{label} {item}\n")).collect()
     };
     print(&(line("removed", &report.removed) + &line("left   ", &report.kept)))
 }
@@ -288,9 +290,9 @@ mod tests {
         let mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/sdb1 /var/lib/bramble ext4 rw 0 0\n";
         let data = Path::new("/var/lib/bramble");
         assert_eq!(mounted_below(mounts, data), None);
-        let more = format!("{mounts}nas:/x /var/lib/bramble/volumes/a\\040b nfs rw 0 0\n");
-        assert_eq!(mounted_below(&more, data).as_deref(), Some("/var/lib/bramble/volumes/a b"));
-        assert_eq!(mounted_below(&more, Path::new("/var/lib/bram")), None);
+        let with_nfs = format!("{mounts}nas:/x /var/lib/bramble/volumes/a\\040b nfs rw 0 0\n");
+        assert_eq!(mounted_below(&with_nfs, data).as_deref(), Some("/var/lib/bramble/volumes/a b"));
+        assert_eq!(mounted_below(&with_nfs, Path::new("/var/lib/bram")), None);
     }
 
     #[test]
@@ -304,8 +306,8 @@ mod tests {
         assert!(error.contains("not a bramble directory"), "{error}");
         std::fs::write(path.join("lock"), "").expect("written");
         check(path, &DATA_MARKS).expect("a node's");
-        for never in PROTECTED_DIRS.iter().filter(|path| Path::new(path).exists()) {
-            assert!(check(Path::new(never), &DATA_MARKS).is_err(), "{never}");
+        for protected in PROTECTED_DIRS.iter().filter(|path| Path::new(path).exists()) {
+            assert!(check(Path::new(protected), &DATA_MARKS).is_err(), "{protected}");
         }
     }
 }

@@ -159,13 +159,13 @@ fn secrets_and_files_come_from_the_cluster() {
          volumes: ['./init.sql:/docker-entrypoint-initdb.d/init.sql', 'd:/var/lib/postgresql']\n\
          secrets: {pw: {file: ./pw.txt}, key: {external: true}}\nconfigs: {conf: {content: x}}\n",
     );
-    let found = &done.apps[0];
-    assert_eq!(found["env"], json!({ "POSTGRES_PASSWORD": { "secret": "pw" } }));
+    let actual = &done.apps[0];
+    assert_eq!(actual["env"], json!({ "POSTGRES_PASSWORD": { "secret": "pw" } }));
     let sources = ["conf", "init.sql", "key", "pw"];
     let sources =
         sources.map(|name| (name.to_string(), json!({ "source": format!("shop/{name}") })));
-    assert_eq!(found["secrets"], Value::Object(sources.into_iter().collect()));
-    let volumes = found["container"]["volumes"].as_array().unwrap();
+    assert_eq!(actual["secrets"], Value::Object(sources.into_iter().collect()));
+    let volumes = actual["container"]["volumes"].as_array().unwrap();
     let paths: Vec<&str> = volumes.iter().filter_map(|v| v["containerPath"].as_str()).collect();
     let script = "/docker-entrypoint-initdb.d/init.sql";
     assert_eq!(
@@ -212,41 +212,53 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
         let labels = ["http.routers.a.rule=Host(`a.com`)"].iter().chain(labels);
         one(&labels.fold("labels:".to_string(), |all, one| format!("{all}\n  - traefik.{one}")))
     };
-    let uses = "http.routers.secure.middlewares=guard@docker";
-    let (found, _) = translate(&[uses, "http.middlewares.guard.basicAuth.users=ann:$$6$$s$$h"]);
-    assert_eq!(found["labels"]["HAPROXY_0_AUTH"], "traefik:ann:$6$s$h");
-    let (found, _) =
-        translate(&[uses, "http.middlewares.guard.ipallowlist.sourcerange=10.9.0.0/16,::1"]);
-    assert_eq!(found["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"], "10.9.0.0/16 ::1");
-    let (found, _) = translate(&[uses, "http.middlewares.guard.compress=true"]);
-    assert_eq!(found["labels"]["HAPROXY_0_VHOST"], "a.com");
+    let middleware_label = "http.routers.secure.middlewares=guard@docker";
+    let (actual, _) =
+        translate(&[middleware_label, "http.middlewares.guard.basicAuth.users=ann:$$6$$s$$h"]);
+    assert_eq!(actual["labels"]["HAPROXY_0_AUTH"], "traefik:ann:$6$s$h");
+    let (actual, _) = translate(&[
+        middleware_label,
+        "http.middlewares.guard.ipallowlist.sourcerange=10.9.0.0/16,::1",
+    ]);
+    assert_eq!(actual["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"], "10.9.0.0/16 ::1");
+    let (actual, _) = translate(&[middleware_label, "http.middlewares.guard.compress=true"]);
+    assert_eq!(actual["labels"]["HAPROXY_0_VHOST"], "a.com");
     for (labels, fragment) in [
         (&["enable=false"][..], "traefik.enable"),
-        (&[uses], "defined outside"),
-        (&[uses, "http.middlewares.guard.basicauth.users=ann:$$apr1$$s$$h"], "openssl passwd"),
-        (&[uses, "http.middlewares.guard.basicauth.usersfile=/users"], "secure.middlewares"),
-        (&[uses, "http.middlewares.guard.forwardauth.address=http://sso"], "cannot enforce"),
+        (&[middleware_label], "defined outside"),
+        (
+            &[middleware_label, "http.middlewares.guard.basicauth.users=ann:$$apr1$$s$$h"],
+            "openssl passwd",
+        ),
+        (
+            &[middleware_label, "http.middlewares.guard.basicauth.usersfile=/users"],
+            "secure.middlewares",
+        ),
+        (
+            &[middleware_label, "http.middlewares.guard.forwardauth.address=http://sso"],
+            "cannot enforce",
+        ),
         (&["http.routers.a.tls.options=mtls@file"], "tls.options"),
         (&["http.routers.0.rule=Host(`a.com`) && ClientIP(`10.0.0.1`)"], "0.rule"),
     ] {
-        let (found, done) = translate(labels);
-        assert!(found["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {found}");
+        let (actual, done) = translate(labels);
+        assert!(actual["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {actual}");
         noted(&done, &["a.com is not published", fragment]);
     }
 }
 
 #[test]
 fn web_apps_keep_their_host_names() {
-    let (found, done) = one(
+    let (actual, done) = one(
         "labels:\n  - traefik.http.routers.a.rule=Host(`a.com`, `b.com`) && PathPrefix(`/x`)\n  \
          - traefik.http.services.a.loadbalancer.server.port=3000",
     );
-    assert_eq!(found["labels"]["HAPROXY_0_VHOST"], "a.com,b.com");
-    assert_eq!(found["labels"]["HAPROXY_0_PATH"], "/x");
-    assert_eq!(found["container"]["portMappings"][0]["containerPort"], 3000);
+    assert_eq!(actual["labels"]["HAPROXY_0_VHOST"], "a.com,b.com");
+    assert_eq!(actual["labels"]["HAPROXY_0_PATH"], "/x");
+    assert_eq!(actual["container"]["portMappings"][0]["containerPort"], 3000);
     noted(&done, &["a.com,b.com", "Traefik"]);
-    let (found, _) = one("environment: {VIRTUAL_HOST: c.com, VIRTUAL_PORT: 81}\nports: [80, 81]");
-    assert_eq!(found["labels"]["HAPROXY_1_VHOST"], "c.com");
+    let (actual, _) = one("environment: {VIRTUAL_HOST: c.com, VIRTUAL_PORT: 81}\nports: [80, 81]");
+    assert_eq!(actual["labels"]["HAPROXY_1_VHOST"], "c.com");
 }
 
 #[test]

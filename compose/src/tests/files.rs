@@ -124,9 +124,9 @@ fn large_files_take_little_time() {
     refused(translate(&big), "a bomb", "4 MiB");
     let base =
         format!("services:\n  a0: {{image: x, labels: [{}]}}\n", "'yyyyyyyyyyyy', ".repeat(50_000));
-    let more = (1..100).map(|n| format!("  a{n}: {{extends: a0}}\n"));
+    let services = (1..100).map(|n| format!("  a{n}: {{extends: a0}}\n"));
     refused(
-        translate(&format!("{base}{}", more.collect::<String>())),
+        translate(&format!("{base}{}", services.collect::<String>())),
         "copies",
         "too large after resolving",
     );

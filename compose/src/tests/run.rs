@@ -116,8 +116,8 @@ fn options_of_the_container_go_to_its_parameters() {
         ("tmpfs", "/run:size=1m"),
         ("entrypoint", "/run.sh"),
     ];
-    let (found, done) = one(line);
-    assert_eq!(found, app("/x", "x", with(parameters(&want), json!({ "args": ["a", "b"] }))));
+    let (actual, done) = one(line);
+    assert_eq!(actual, app("/x", "x", with(parameters(&want), json!({ "args": ["a", "b"] }))));
     assert_eq!(done.notes, Vec::<String>::new());
 }
 
@@ -159,7 +159,7 @@ fn shell_variables_and_local_paths_are_noted() {
     let line = "docker run -d --user $(id -u) -v \"$PWD/data\":/data -v ~/site:/site -e TOKEN -e \
                 HOST=`hostname` -v C:\\Users\\me:/me:ro \
                 -v ./nginx.conf:/etc/nginx/nginx.conf:ro web $X";
-    let (found, done) = one(line);
+    let (actual, done) = one(line);
     let volumes = json!([
         persistent_volume_json("/data"),
         { "containerPath": "/etc/nginx/nginx.conf", "secret": "nginx.conf" },
@@ -171,7 +171,7 @@ fn shell_variables_and_local_paths_are_noted() {
         "secrets": { "nginx.conf": { "source": "web/nginx.conf" } },
         "container": { "volumes": volumes },
     });
-    assert_eq!(found, app("/web", "web", want));
+    assert_eq!(actual, app("/web", "web", want));
     noted(&done, &["--user $(id -u)", "ignored"]);
     noted(&done, &["$PWD/data", "~/site", "C:\\Users\\me", "hostPath"]);
     noted(&done, &["TOKEN", "not set"]);
@@ -225,11 +225,11 @@ fn containers_in_one_input_reach_each_other() {
     let web = with(with(published(&[(80, 81)]), names), json!({ "env": { "DB_HOST": "db" } }));
     assert_eq!(done.apps, [app("/db", "mysql", db), app("/wordpress", "wordpress", web)]);
     noted(&done, &["db:3306", "service port"]);
-    let same = run_line(&format!(
+    let duplicates = run_line(&format!(
         "docker run x; docker run x; docker run --name {0} y; docker run --name {0} y",
         "n".repeat(99)
     ));
-    let ids: Vec<Value> = same.unwrap().apps.iter().map(|app| app["id"].clone()).collect();
+    let ids: Vec<Value> = duplicates.unwrap().apps.iter().map(|app| app["id"].clone()).collect();
     let long = "n".repeat(63);
     assert_eq!(ids, ["/x", "/x-2", &format!("/{long}"), &format!("/{}-2", &long[..50])]);
 }

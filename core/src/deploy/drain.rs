@@ -41,7 +41,7 @@ pub enum DrainStatus {
 
 impl DrainStatus {
     /// Whether the task leaves without any action by a user.
-    pub fn leaves_unaided(&self) -> bool {
+    pub fn leaves_automatically(&self) -> bool {
         matches!(self, DrainStatus::Stopping | DrainStatus::Migrating | DrainStatus::Run)
     }
 }
@@ -50,9 +50,9 @@ impl DrainStatus {
 pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<RemainingTask<'a>> {
     let tasks: Vec<(&Instance, &Task)> = state.tasks_on(agent_id).collect();
     let movable = |i: &Instance| state.is_draining(agent_id) && i.goal == Goal::Running;
-    let some = tasks.iter().any(|(i, _)| movable(i));
-    let verdicts = if some { simulate_migrations(state) } else { BTreeMap::new() };
-    let stay = |instance: &Instance, task: &Task| {
+    let any_movable = tasks.iter().any(|(i, _)| movable(i));
+    let statuses = if any_movable { simulate_migrations(state) } else { BTreeMap::new() };
+    let drain_status = |instance: &Instance, task: &Task| {
         if instance.goal != Goal::Running {
             return DrainStatus::Stopping;
         }
@@ -77,11 +77,11 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
         if !blocking.is_empty() {
             return DrainStatus::Deployments(blocking);
         }
-        verdicts.get(&instance.id).cloned().unwrap_or(DrainStatus::Migrating)
+        statuses.get(&instance.id).cloned().unwrap_or(DrainStatus::Migrating)
     };
     tasks
         .into_iter()
-        .map(|(i, task)| RemainingTask { instance: i, task, status: stay(i, task) })
+        .map(|(i, task)| RemainingTask { instance: i, task, status: drain_status(i, task) })
         .collect()
 }
 
@@ -90,7 +90,7 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
 fn simulate_migrations(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
     let apps: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
     let mut plan = None;
-    let mut verdicts = BTreeMap::new();
+    let mut statuses = BTreeMap::new();
     for id in apps {
         let sets = InstanceSets::of(state, id);
         if held_by(state, id).next().is_some() {
@@ -99,8 +99,8 @@ fn simulate_migrations(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
         let Some(app) = sets.app else { continue };
         let Some(movers) = plan_migration(state, app, &sets, &mut plan) else { continue };
         for instance in movers.unmovable {
-            verdicts.insert(instance.id.clone(), DrainStatus::NoCapacity(movers.blockers.clone()));
+            statuses.insert(instance.id.clone(), DrainStatus::NoCapacity(movers.blockers.clone()));
         }
     }
-    verdicts
+    statuses
 }

@@ -6,8 +6,8 @@ use crate::model::{InstanceId, State, Time};
 
 /// Returns the commands that delete expired data.
 pub fn expired(state: &State, now: Time) -> Vec<Command> {
-    let over = state.retained_data.iter().filter(|(_, data)| data.expires_at() <= now);
-    let ids: Vec<InstanceId> = over.map(|(id, _)| id.clone()).collect();
+    let expired = state.retained_data.iter().filter(|(_, data)| data.expires_at() <= now);
+    let ids: Vec<InstanceId> = expired.map(|(id, _)| id.clone()).collect();
     ids.chunks(INSTANCES_PER_COMMAND_MAX).map(|ids| Command::Wipe { ids: ids.to_vec() }).collect()
 }
 

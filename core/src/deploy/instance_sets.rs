@@ -1,7 +1,7 @@
 //! An app's instances, sorted into the sets that the deployer needs.
 
 use super::Moves;
-use super::select::is_well_placed;
+use super::select::has_valid_placement;
 use crate::model::{App, AppId, Goal, Instance, InstanceId, State, Time};
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl<'a> InstanceSets<'a> {
             }
             if instance.goal != Goal::Running {
                 sets.stopping += 1;
-                sets.leaving |= !is_well_placed(instance);
+                sets.leaving |= !has_valid_placement(instance);
                 continue;
             }
             if state.is_inactive(&instance.id) {

@@ -84,7 +84,7 @@ impl<'a> Graph<'a> {
 pub(super) fn layers(group: &Group) -> Layers<'_> {
     let Graph { mut nodes, dependants } = Graph::of(group);
     let mut ready: Vec<Node<'_>> =
-        nodes.iter().filter(|(_, (open, _))| *open == 0).map(|(node, _)| *node).collect();
+        nodes.iter().filter(|(_, (in_degree, _))| *in_degree == 0).map(|(node, _)| *node).collect();
     let mut of = BTreeMap::new();
     let mut reached = 0;
     let mut last = 0;
@@ -101,10 +101,10 @@ pub(super) fn layers(group: &Group) -> Layers<'_> {
         };
         last = last.max(after);
         for dependant in dependants.get(&node).into_iter().flatten() {
-            if let Some((open, layer)) = nodes.get_mut(dependant) {
+            if let Some((in_degree, layer)) = nodes.get_mut(dependant) {
                 *layer = after.max(*layer);
-                *open -= 1;
-                if *open == 0 {
+                *in_degree -= 1;
+                if *in_degree == 0 {
                     ready.push(*dependant);
                 }
             }
@@ -182,9 +182,9 @@ mod tests {
         for (apps, groups, expected, cyclic) in rows {
             let all = group(apps, groups);
             let layers = layers(&all);
-            let found: Vec<usize> = all.apps.keys().map(|id| layers.of[id.as_str()]).collect();
+            let actual: Vec<usize> = all.apps.keys().map(|id| layers.of[id.as_str()]).collect();
             assert_eq!(
-                (found.as_slice(), layers.cyclic),
+                (actual.as_slice(), layers.cyclic),
                 (*expected, *cyclic),
                 "{apps:?} {groups:?}"
             );

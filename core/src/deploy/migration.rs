@@ -52,27 +52,22 @@ pub(super) fn plan_migration<'a>(
     // After an interrupted change, instances of both configurations belong to the app.
     let all: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
     let tasks = all.iter().filter(|i| i.task.is_some()).count();
-    let good = u32::try_from(tasks - candidates.len()).unwrap_or(u32::MAX);
+    let well_placed = u32::try_from(tasks - candidates.len()).unwrap_or(u32::MAX);
     // The plan already reserves capacity for pending instances and for instances that are still
     // missing.
-    let have = count(&all);
-    let waiting = have.saturating_sub(good.saturating_add(count(&candidates)));
-    let pending = waiting.saturating_add(app.instances.saturating_sub(have));
-    let more = app.instances.saturating_sub(good.saturating_add(pending)).min(count(&candidates));
-    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, more);
+    let total = count(&all);
+    let waiting = total.saturating_sub(well_placed.saturating_add(count(&candidates)));
+    let pending = waiting.saturating_add(app.instances.saturating_sub(total));
+    let needed =
+        app.instances.saturating_sub(well_placed.saturating_add(pending)).min(count(&candidates));
+    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, needed);
     // A task that fits nowhere else is neither stopped nor replaced, because a misplaced task is
     // better than none. Enough of them stay to reach the app's count together with its well-placed
     // and migrated tasks.
-    let stay = app.instances.saturating_sub(good.saturating_add(promise.placed));
+    let unmovable_count = app.instances.saturating_sub(well_placed.saturating_add(promise.placed));
     candidates.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
-    let staying = candidates.split_off(candidates.len().saturating_sub(stay as usize));
-    Some(Migration {
-        migrating: candidates,
-        unmovable: staying,
-        blockers: promise.blockers,
-        all,
-        cause,
-    })
+    let unmovable = candidates.split_off(candidates.len().saturating_sub(unmovable_count as usize));
+    Some(Migration { migrating: candidates, unmovable, blockers: promise.blockers, all, cause })
 }
 
 /// Returns the tasks that should migrate next, and the reason.
@@ -117,17 +112,17 @@ pub(super) fn moves<'a>(
         return None;
     }
     let going: BTreeSet<&InstanceId> = movers.migrating.iter().map(|going| &going.id).collect();
-    let mut moving = sets.clone();
-    moving.new = movers.all;
-    moving.new.retain(|instance| !going.contains(&instance.id));
-    moving.old = movers.migrating;
+    let mut migration_sets = sets.clone();
+    migration_sets.new = movers.all;
+    migration_sets.new.retain(|instance| !going.contains(&instance.id));
+    migration_sets.old = movers.migrating;
     Some(match movers.cause {
-        Cause::Misplaced => restart::moves(app, &moving, moving.new_ready_count()),
+        Cause::Misplaced => restart::moves(app, &migration_sets, migration_sets.new_ready_count()),
         Cause::Rebalance => {
             // Rebalancing keeps all instances healthy, even if the upgrade strategy allows fewer.
             let mut all = app.clone();
             all.upgrade.min_health_ppm = PPM;
-            restart::moves(&all, &moving, moving.new_ready_count())
+            restart::moves(&all, &migration_sets, migration_sets.new_ready_count())
         }
     })
 }

@@ -30,7 +30,7 @@ pub use plan::{plan, plan_with_restarts};
 pub use progress::{Progress, Stage, VersionProgress, progress};
 pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
-    REBALANCE_PAUSE_MS, end_rebalance, next_rebalance, rebalance,
+    REBALANCE_PAUSE_MS, cancel_rebalance, next_rebalance, rebalance,
 };
 pub use reconcile::reconcile;
 pub use review::{next_deadline, next_proven, roll_back_overdue};
@@ -190,7 +190,7 @@ fn to_commands(
             .chunks(INSTANCES_PER_COMMAND_MAX)
             .map(|ids| Command::Resize { app_id: app_id.clone(), ids: ids.to_vec() }),
     );
-    let mut some = |count: u32| -> Vec<InstanceId> {
+    let mut new_ids = |count: u32| -> Vec<InstanceId> {
         let count = count.min(INSTANCES_ADDED_MAX);
         (0..count).map(|_| InstanceId::compose(app_id, &ids.uuid())).collect()
     };
@@ -200,8 +200,8 @@ fn to_commands(
         0 => 0,
         _ => count.min(addable(state, app_id)),
     };
-    let new = some(add(moves.add, addable_current));
-    let stable = some(add(moves.add_stable, addable_stable));
+    let new = new_ids(add(moves.add, addable_current));
+    let stable = new_ids(add(moves.add_stable, addable_stable));
     commands.extend(
         new.chunks(INSTANCES_PER_COMMAND_MAX)
             .map(|ids| Command::AddInstances { app_id: app_id.clone(), ids: ids.to_vec() }),

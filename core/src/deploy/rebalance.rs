@@ -58,16 +58,17 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
 }
 
 /// Cancels moves that have timed out at `now` or whose app is being deployed.
-pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
-    let over = |task: &Task| {
+pub fn cancel_rebalance(state: &State, now: Time) -> Vec<Command> {
+    let timed_out = |task: &Task| {
         task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS) <= now)
     };
     let is_locked = |app_id| held_by(state, app_id).next().is_some();
-    let moving = state.instances.values().filter(|i| i.goal == Goal::Running);
-    let some = state.rebalanced().next().is_some();
-    let moving = moving.filter(|_| some).filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
-    let moving = moving.filter(|(_, task)| task.rebalanced.is_some());
-    let finished = moving.filter(|(app_id, task)| over(task) || is_locked(*app_id));
+    let migrating = state.instances.values().filter(|i| i.goal == Goal::Running);
+    let any_rebalanced = state.rebalanced().next().is_some();
+    let migrating =
+        migrating.filter(|_| any_rebalanced).filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
+    let migrating = migrating.filter(|(_, task)| task.rebalanced.is_some());
+    let finished = migrating.filter(|(app_id, task)| timed_out(task) || is_locked(*app_id));
     let ids: Vec<TaskId> = finished.map(|(_, task)| task.id.clone()).collect();
     let chunks = ids.chunks(INSTANCES_PER_COMMAND_MAX);
     chunks.map(|ids| Command::EndRebalance { task_ids: ids.to_vec() }).collect()
@@ -77,19 +78,19 @@ pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
 /// unchanged.
 pub fn next_rebalance(state: &State, now: Time) -> Option<Time> {
     let settled = arrivals(state).map(|(_, since)| since.plus_ms(REBALANCE_AFTER_MS));
-    let open = arrivals(state).any(|(_, since)| since.plus_ms(REBALANCE_FOR_MS) > now);
-    let pause = open.then(|| state.rebalanced_at.plus_ms(REBALANCE_PAUSE_MS));
-    let over = state.rebalanced().filter_map(|(_, task)| task.rebalanced);
-    let over = over.map(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS));
-    settled.chain(pause).chain(over).filter(|at| *at > now).min()
+    let in_window = arrivals(state).any(|(_, since)| since.plus_ms(REBALANCE_FOR_MS) > now);
+    let pause = in_window.then(|| state.rebalanced_at.plus_ms(REBALANCE_PAUSE_MS));
+    let timeouts = state.rebalanced().filter_map(|(_, task)| task.rebalanced);
+    let timeouts = timeouts.map(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS));
+    settled.chain(pause).chain(timeouts).filter(|at| *at > now).min()
 }
 
 /// Returns the reachable, schedulable agents with their arrival times.
 fn arrivals(state: &State) -> impl Iterator<Item = (&AgentId, Time)> {
-    let open = |id: &AgentId| {
+    let is_schedulable = |id: &AgentId| {
         state.agents.get(id).is_some_and(|agent| agent.reachable) && !state.is_draining(id)
     };
-    state.arrived.iter().filter(move |(id, _)| open(id)).map(|(id, since)| (id, *since))
+    state.arrived.iter().filter(move |(id, _)| is_schedulable(id)).map(|(id, since)| (id, *since))
 }
 
 /// The cluster as it will be once all changes in progress have completed.
@@ -120,8 +121,9 @@ impl SettledApp<'_> {
 impl<'a> ClusterView<'a> {
     fn of(state: &'a State, targets: BTreeSet<&'a AgentId>) -> Self {
         let plan = CapacityPlan::of(state);
-        let open = state.agents.values().filter(|a| a.reachable && !state.is_draining(&a.id));
-        let totals: BTreeMap<&AgentId, Resources> = open.map(|a| (&a.id, a.total)).collect();
+        let schedulable =
+            state.agents.values().filter(|a| a.reachable && !state.is_draining(&a.id));
+        let totals: BTreeMap<&AgentId, Resources> = schedulable.map(|a| (&a.id, a.total)).collect();
         let mut used: BTreeMap<&AgentId, Resources> = BTreeMap::new();
         // Instances that are stopping count as gone.
         let should_run = |i: &&Instance| i.goal == Goal::Running;
@@ -173,11 +175,11 @@ impl<'a> ClusterView<'a> {
     /// Finds a task whose agent has a much higher load than the destination.
     fn to_relieve(&self) -> Option<TaskId> {
         let emptiest = self.targets.iter().filter_map(|to| self.loads.get(*to)).min()?;
-        let full = |load: &u64| *load >= emptiest.saturating_add(LOAD_GAP_PPM);
+        let is_overloaded = |load: &u64| *load >= emptiest.saturating_add(LOAD_GAP_PPM);
         let mut sources: Vec<(&AgentId, u64)> = self
             .loads
             .iter()
-            .filter(|(_, load)| full(load))
+            .filter(|(_, load)| is_overloaded(load))
             .map(|(id, load)| (*id, *load))
             .collect();
         sources.sort_by_key(|(id, load)| (Reverse(*load), *id));
@@ -210,21 +212,22 @@ impl<'a> ClusterView<'a> {
         let (Some(before), Some(target_load)) = (self.loads.get(from), self.loads.get(&to)) else {
             return false;
         };
-        let less = load(&task.resources, &self.totals[from]);
-        let more = load(&task.resources, &self.totals[&to]);
+        let source_decrease = load(&task.resources, &self.totals[from]);
+        let target_increase = load(&task.resources, &self.totals[&to]);
         let gap = *before >= target_load.saturating_add(LOAD_GAP_PPM);
-        let stays_fuller = target_load.saturating_add(more) <= before.saturating_sub(less);
+        let stays_fuller =
+            target_load.saturating_add(target_increase) <= before.saturating_sub(source_decrease);
         let as_spread = app.on(&to) < app.on(from);
-        self.targets.contains(&to) && gap && less > 0 && stays_fuller && as_spread
+        self.targets.contains(&to) && gap && source_decrease > 0 && stays_fuller && as_spread
     }
 }
 
 /// Returns the app if its tasks may be rebalanced and it has no change in progress.
 fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a>> {
     let app = sets.app?;
-    let never = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
+    let opted_out = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
     // The state does not record whether another node grants the permissions that the app needs.
-    let bound = never
+    let bound = opted_out
         || app.is_single_instance()
         || app.wants_devices()
         || !app.permissions().is_empty()

@@ -1,7 +1,7 @@
 //! Reconciles apps with their definitions between deployments.
 
 use super::instance_sets::InstanceSets;
-use super::select::is_well_placed;
+use super::select::has_valid_placement;
 use super::{IdSource, Moves, migration, scale, to_commands};
 use crate::command::Command;
 use crate::model::{AppId, Deployment, Goal, Instance, State};
@@ -22,16 +22,19 @@ pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
         *desired.entry(&instance.app_id).or_default() += 1;
     }
     let misplaced: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
-    let have = |id: &AppId| desired.get(id).copied().unwrap_or_default();
-    let free = |id: &AppId| {
+    let instance_count = |id: &AppId| desired.get(id).copied().unwrap_or_default();
+    let is_unlocked = |id: &AppId| {
         !touched.contains(id) || (misplaced.contains(id) && held_by(state, id).next().is_none())
     };
-    let off =
-        state.apps.iter().filter(|(id, r)| have(id) != r.app.instances || misplaced.contains(id));
-    let off = off.map(|(id, _)| id);
+    let drifted = state
+        .apps
+        .iter()
+        .filter(|(id, r)| instance_count(id) != r.app.instances || misplaced.contains(id));
+    let drifted = drifted.map(|(id, _)| id);
     let mut plan = None;
-    off.chain(state.terminating.keys())
-        .filter(|id| free(id))
+    drifted
+        .chain(state.terminating.keys())
+        .filter(|id| is_unlocked(id))
         .flat_map(|id| to_commands(state, id, moves(state, id, &mut plan), ids))
         .collect()
 }
@@ -56,7 +59,7 @@ pub(super) fn held_by<'a>(
 /// task has to migrate, [`reconcile`] handles both the count and the migration.
 pub(super) fn maintain_count(state: &State, app_id: &AppId) -> Moves {
     let sets = InstanceSets::of(state, app_id);
-    let moves = |i: &Instance| i.goal == Goal::Running && !is_well_placed(i);
+    let moves = |i: &Instance| i.goal == Goal::Running && !has_valid_placement(i);
     match sets.app {
         Some(_) if state.instances_of(app_id).any(moves) => Moves::default(),
         Some(app) => scale::to_count(state, app, &sets),

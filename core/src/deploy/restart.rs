@@ -6,7 +6,7 @@
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
-use super::select::{age_order, is_well_placed};
+use super::select::{age_order, has_valid_placement};
 use super::upgrade::Bounds;
 use crate::model::{App, Instance, InstanceId};
 
@@ -22,8 +22,8 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
     // An unscheduled old instance serves nothing, so there is no point in launching it.
     let (waiting, placed): (Vec<&Instance>, Vec<&Instance>) =
         sets.old.iter().partition(|i| i.task.is_none());
-    let stay = bounds.min_healthy.saturating_sub(new_proven);
-    let old_surplus = count(&placed).saturating_sub(stay);
+    let min_old = bounds.min_healthy.saturating_sub(new_proven);
+    let old_surplus = count(&placed).saturating_sub(min_old);
     // There are more new instances than desired if an unfinished deployment was superseded by one
     // with a lower count.
     let new_surplus = new.saturating_sub(app.instances);
@@ -49,7 +49,7 @@ pub(super) fn stop_candidates<'a>(
 ) -> impl Iterator<Item = InstanceId> + use<'a> {
     let mut sorted = instances.to_vec();
     sorted.sort_by_key(|i| {
-        let state = (sets.serves(&i.id), sets.is_ready(i), is_well_placed(i));
+        let state = (sets.serves(&i.id), sets.is_ready(i), has_valid_placement(i));
         (state, age_order(app, i), &i.id)
     });
     sorted.truncate(surplus as usize);

@@ -45,13 +45,13 @@ pub(crate) fn review(
 
 /// Returns the reason to roll back a deployment at `now`, if any.
 pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Option<RollbackReason> {
-    let late = |rollout: &Rollout| rollout.deadline.is_some_and(|deadline| deadline <= now);
+    let is_overdue = |rollout: &Rollout| rollout.deadline.is_some_and(|deadline| deadline <= now);
     // This runs for every deployment on every pass, and most have no rollout.
-    if !deployment.rollouts.values().any(late) {
+    if !deployment.rollouts.values().any(is_overdue) {
         return None;
     }
     let (id, rollout, _) =
-        active_rollouts(deployment, state, now).find(|(_, r, ready)| late(r) && !ready)?;
+        active_rollouts(deployment, state, now).find(|(_, r, ready)| is_overdue(r) && !ready)?;
     let after_ms = rollout.rollback_after_ms.unwrap_or_default();
     Some(RollbackReason::Overdue { app_id: id.clone(), after_ms })
 }

@@ -21,23 +21,23 @@ pub(super) fn choose_to_stop(
     if surplus == 0 {
         return Vec::new();
     }
-    let mut left: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
-    let rank = |i: &Instance| (progress(state, i), sets.is_new(i), is_well_placed(i));
-    left.sort_by_key(|i| (rank(i), age_order(app, i), &i.id));
+    let mut candidates: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
+    let rank = |i: &Instance| (progress(state, i), sets.is_new(i), has_valid_placement(i));
+    candidates.sort_by_key(|i| (rank(i), age_order(app, i), &i.id));
     let field = app.constraints.iter().find(|c| c.operator == Operator::GroupBy).map(|c| &c.field);
     let mut chosen = Vec::new();
-    while chosen.len() < surplus as usize && !left.is_empty() {
-        let equals = left.iter().take_while(|i| rank(i) == rank(left[0])).count();
-        let index = field.map_or(0, |field| of_largest_group(state, field, &left, equals));
-        chosen.push(left.remove(index).id.clone());
+    while chosen.len() < surplus as usize && !candidates.is_empty() {
+        let equals = candidates.iter().take_while(|i| rank(i) == rank(candidates[0])).count();
+        let index = field.map_or(0, |field| of_largest_group(state, field, &candidates, equals));
+        chosen.push(candidates.remove(index).id.clone());
     }
     chosen
 }
 
-/// Among the first `equals` instances in `left`, returns the index of the first whose group is
-/// largest. Group sizes are counted over all of `left`.
-fn of_largest_group(state: &State, field: &str, left: &[&Instance], equals: usize) -> usize {
-    let groups: Vec<Option<String>> = left.iter().map(|i| group(state, field, i)).collect();
+/// Among the first `equals` instances in `candidates`, returns the index of the first whose group is
+/// largest. Group sizes are counted over all of `candidates`.
+fn of_largest_group(state: &State, field: &str, candidates: &[&Instance], equals: usize) -> usize {
+    let groups: Vec<Option<String>> = candidates.iter().map(|i| group(state, field, i)).collect();
     let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
     for group in groups.iter().flatten() {
         *sizes.entry(group).or_default() += 1;
@@ -67,7 +67,7 @@ fn progress(state: &State, instance: &Instance) -> u8 {
 }
 
 /// Returns whether an instance may stay on its agent.
-pub(super) fn is_well_placed(instance: &Instance) -> bool {
+pub(super) fn has_valid_placement(instance: &Instance) -> bool {
     instance.task.as_ref().is_none_or(|task| task.misplaced.is_none())
 }
 

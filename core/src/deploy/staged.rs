@@ -14,29 +14,30 @@ use crate::model::{App, AppRecord, Instance, Rollout, RolloutKind};
 pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'_>) -> Moves {
     let app = &record.app;
     let bounds = bounds(app, rollout);
-    let fresh = rollout.desired_new_instances(app.instances);
+    let desired_new = rollout.desired_new_instances(app.instances);
     // Instances of neither version are left from an earlier rollout that was superseded.
     let (stable, stale): (Vec<&Instance>, Vec<&Instance>) =
         sets.old.iter().partition(|i| record.same_config(i.assigned_version(), rollout.stable));
-    let stable_wanted = rollout.stable_instances.min(bounds.max_capacity.saturating_sub(fresh));
+    let desired_stable =
+        rollout.stable_instances.min(bounds.max_capacity.saturating_sub(desired_new));
 
-    let new_surplus = count(&sets.new).saturating_sub(fresh);
-    let stable_surplus = count(&stable).saturating_sub(stable_wanted);
+    let new_surplus = count(&sets.new).saturating_sub(desired_new);
+    let stable_surplus = count(&stable).saturating_sub(desired_stable);
     let mut stop: Vec<_> = stop_candidates(app, sets, &sets.new, new_surplus).collect();
     stop.extend(stop_candidates(app, sets, &stale, count(&stale)));
     stop.extend(stop_candidates(app, sets, &stable, stable_surplus));
     // A serving instance is stopped only while enough others are serving.
     let mut spare = sets.serving_count().saturating_sub(bounds.min_healthy);
     stop.retain(|id| {
-        let free = !sets.serves(id) || spare > 0;
-        spare -= u32::from(free && sets.serves(id));
-        free
+        let can_stop = !sets.serves(id) || spare > 0;
+        spare -= u32::from(can_stop && sets.serves(id));
+        can_stop
     });
 
     let used = sets.desired_count().saturating_add(sets.stopping);
     let headroom = bounds.max_capacity.saturating_sub(used);
-    let add = fresh.saturating_sub(count(&sets.new)).min(headroom);
-    let add_stable = stable_wanted.saturating_sub(count(&stable)).min(headroom - add);
+    let add = desired_new.saturating_sub(count(&sets.new)).min(headroom);
+    let add_stable = desired_stable.saturating_sub(count(&stable)).min(headroom - add);
     Moves { add, add_stable, stop, ..Moves::default() }
 }
 
@@ -47,8 +48,8 @@ fn bounds(app: &App, rollout: &Rollout) -> Bounds {
     let bounds = Bounds::of(&App { instances, ..app.clone() });
     match rollout.kind {
         RolloutKind::BlueGreen => {
-            let both = app.instances.saturating_add(rollout.stable_instances);
-            Bounds { max_capacity: both.max(bounds.max_capacity), ..bounds }
+            let combined = app.instances.saturating_add(rollout.stable_instances);
+            Bounds { max_capacity: combined.max(bounds.max_capacity), ..bounds }
         }
         RolloutKind::Rolling | RolloutKind::Canary { .. } => bounds,
     }

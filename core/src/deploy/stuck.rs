@@ -11,8 +11,8 @@ pub const LAUNCH_TIMEOUT_MS: u64 = 300_000;
 /// Returns the commands that kill tasks that are still starting and have not reported within the
 /// launch timeout. As after any kill, their instances are replaced without a launch delay.
 pub fn stuck(state: &State, now: Time) -> Vec<Command> {
-    let late = launching(state).filter(|(_, until)| *until <= now);
-    let ids: Vec<InstanceId> = late.map(|(instance, _)| instance.id.clone()).collect();
+    let overdue = launching(state).filter(|(_, until)| *until <= now);
+    let ids: Vec<InstanceId> = overdue.map(|(instance, _)| instance.id.clone()).collect();
     let commands = ids.chunks(INSTANCES_PER_COMMAND_MAX);
     commands.map(|ids| Command::Decommission { ids: ids.to_vec() }).collect()
 }

@@ -120,10 +120,10 @@ fn bounds_always_allow_progress() {
         ((1, PPM, PPM, false, true), (0, 1)),
         ((u32::MAX, PPM, PPM, false, false), (u32::MAX, u32::MAX)),
     ];
-    for ((n, min, over, resident, single), (min_healthy, max_capacity)) in cases {
+    for ((n, min, max_over, resident, is_singleton), (min_healthy, max_capacity)) in cases {
         let mut app = app("/a", n, "x", &[]);
-        app.upgrade = UpgradeStrategy { min_health_ppm: min, max_over_ppm: over };
-        if single {
+        app.upgrade = UpgradeStrategy { min_health_ppm: min, max_over_ppm: max_over };
+        if is_singleton {
             app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
         }
         if resident {
@@ -144,7 +144,7 @@ fn bounds_always_allow_progress() {
             });
         }
         let bounds = Bounds { min_healthy, max_capacity };
-        assert_eq!(Bounds::of(&app), bounds, "{n} {min} {over} {resident} {single}");
+        assert_eq!(Bounds::of(&app), bounds, "{n} {min} {max_over} {resident} {is_singleton}");
     }
 }
 

@@ -21,13 +21,13 @@ pub fn unreachable_commands(
     for (instance, toleration) in state.unreachable_instances() {
         let id = instance.id.clone();
         let leased = state.app_of(instance).is_some_and(App::is_single_instance);
-        let over = toleration.expunge.is_some_and(|at| at <= now);
-        if over && leased {
+        let expired = toleration.expunge.is_some_and(|at| at <= now);
+        if expired && leased {
             let agent = instance.task.as_ref().map(|task| &task.agent_id);
             if agent.is_none_or(waited) {
                 expunged.push(id);
             }
-        } else if over
+        } else if expired
             && (instance.goal != Goal::Running
                 || *served.entry(&instance.app_id).or_insert_with_key(|id| is_served(state, id)))
         {

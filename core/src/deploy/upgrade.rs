@@ -17,9 +17,9 @@ impl Bounds {
     /// Equal bounds would block the update. In that case an ordinary app may temporarily have one
     /// extra instance, and an app bound to data or a device one fewer.
     pub fn of(app: &App) -> Bounds {
-        let single = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
+        let is_singleton = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
         let bound = app.is_resident() || app.wants_devices();
-        let (min_ppm, over_ppm) = match single {
+        let (min_ppm, over_ppm) = match is_singleton {
             true => (0, 0),
             // Persistent data is on one agent, so an extra instance would have no data to start
             // from. Likewise, a device serves only one task at a time.

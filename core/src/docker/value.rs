@@ -46,17 +46,19 @@ pub(super) fn signed(size: &str) -> Option<i64> {
 pub(super) fn device(text: &str) -> Option<HostDevice> {
     let access = |text: &str| !text.is_empty() && text.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
-    let (host, inside, permissions) = match parts.as_slice() {
+    let (host, container_path, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
         [host, permissions] if access(permissions) => (*host, *host, *permissions),
-        [host, inside] => (*host, *inside, "rwm"),
-        [host, inside, permissions] if access(permissions) => (*host, *inside, *permissions),
+        [host, container_path] => (*host, *container_path, "rwm"),
+        [host, container_path, permissions] if access(permissions) => {
+            (*host, *container_path, *permissions)
+        }
         _ => return None,
     };
-    let real = |path: &str| path.starts_with("/dev/") && !path.contains("/../");
-    (real(host) && inside.starts_with('/')).then(|| HostDevice {
+    let is_device_path = |path: &str| path.starts_with("/dev/") && !path.contains("/../");
+    (is_device_path(host) && container_path.starts_with('/')).then(|| HostDevice {
         host_path: host.into(),
-        container_path: inside.into(),
+        container_path: container_path.into(),
         access: permissions.into(),
     })
 }

@@ -93,9 +93,10 @@ fn cron_schedule(text: &str, zone: &str, now: Time) -> Result<Schedule, Schedule
 fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     // As in standard cron: if both day and weekday are given, either may match, but with a step
     // like `*/2` both must.
-    let both = text.split_whitespace().skip(2).step_by(2).any(|field| field.starts_with("*/"));
+    let match_both_days =
+        text.split_whitespace().skip(2).step_by(2).any(|field| field.starts_with("*/"));
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-    let parser = parser.dom_and_dow(both).build();
+    let parser = parser.dom_and_dow(match_both_days).build();
     let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
     let refuse = |cause: String| ScheduleError::Cron { text: text.into(), cause };
     if text.starts_with('@') {
@@ -234,12 +235,13 @@ impl Schedule {
     }
 
     /// Formats the schedule as Chronos does, beginning at its next start.
-    pub fn to_text(&self, next: Option<Time>, left: Option<u32>) -> String {
+    pub fn to_text(&self, next: Option<Time>, remaining: Option<u32>) -> String {
         match &self.rule {
             Rule::Cron(text) => text.clone(),
             Rule::Every { start, period } => {
-                let left = left.map(|left| left.to_string()).unwrap_or_default();
-                format!("R{left}/{}/{period}", self.format_local(next.unwrap_or(*start)))
+                let remaining =
+                    remaining.map(|remaining| remaining.to_string()).unwrap_or_default();
+                format!("R{remaining}/{}/{period}", self.format_local(next.unwrap_or(*start)))
             }
         }
     }
@@ -249,11 +251,11 @@ impl Schedule {
     fn format_local(&self, time: Time) -> String {
         let zone = find_zone(&self.zone).unwrap_or(TimeZone::UTC);
         let Some(zoned) = zoned(time, zone) else { return time.to_timestamp() };
-        let form = match zoned.offset() {
+        let pattern = match zoned.offset() {
             Offset::UTC => "%Y-%m-%dT%H:%M:%S%.3fZ",
             _ => "%Y-%m-%dT%H:%M:%S%.3f%:z",
         };
-        zoned.strftime(form).to_string()
+        zoned.strftime(pattern).to_string()
     }
 }
 

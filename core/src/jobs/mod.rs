@@ -61,9 +61,9 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
         pass.commands.push(Command::StartRuns { due: Vec::new(), at: date });
     }
     pass.next = pass.next.map(|next| now.plus_ms(next.since_ms(date)));
-    let (late, next) = overdue(state, now);
+    let (overdue_ids, next) = overdue(state, now);
     pass.next = pass.next.into_iter().chain(next).min();
-    let chunks = late.chunks(RUNS_PER_COMMAND_MAX);
+    let chunks = overdue_ids.chunks(RUNS_PER_COMMAND_MAX);
     pass.commands.extend(chunks.map(|ids| Command::StopRuns { ids: ids.to_vec(), overdue: true }));
     pass
 }
@@ -88,8 +88,8 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
         MissedRunPolicy::Skip => {
             // Skipping this start must not skip a later start that is still on time.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
-            let free = job.concurrent || under_way.is_empty();
-            if at >= in_time && !(free && under_way.len() < max_active) {
+            let can_start = job.concurrent || under_way.is_empty();
+            if at >= in_time && !(can_start && under_way.len() < max_active) {
                 return None;
             }
             (at >= in_time, in_time.max(at))
@@ -106,7 +106,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
 
 /// Returns the runs that exceeded their time limit, and the next such deadline.
 fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
-    let (mut late, mut next) = (Vec::new(), None::<Time>);
+    let (mut overdue_ids, mut next) = (Vec::new(), None::<Time>);
     for instance in
         state.instances.values().filter(|run_instance| run_instance.goal == Goal::Running)
     {
@@ -116,11 +116,11 @@ fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
             continue;
         };
         match until <= now {
-            true => late.push(instance.id.clone()),
+            true => overdue_ids.push(instance.id.clone()),
             false => next = Some(next.map_or(until, |next| next.min(until))),
         }
     }
-    (late, next)
+    (overdue_ids, next)
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ fn schedules_handle_months_leap_days_and_dst() {
 #[test]
 fn the_start_time_round_trips_in_its_time_zone() {
     let now = at("2026-06-01T12:00:00Z");
-    for (text, zone, start, written) in [
+    for (text, zone, start, formatted) in [
         ("R5/2026-07-01T08:00:00Z/P1D", "", "2026-07-01T08:00:00Z", "2026-07-01T08:00:00.000Z"),
         (
             "R5/2026-07-01T08:00:00+02:00/P1D",
@@ -124,23 +124,23 @@ fn the_start_time_round_trips_in_its_time_zone() {
         ("R5/2026-07-01/P1D", "GMT+2", "2026-06-30T22:00:00Z", "2026-07-01T00:00:00.000+02:00"),
         ("R5//P1D", "", "2026-06-01T12:00:00Z", "2026-06-01T12:00:00.000Z"),
     ] {
-        let read = parse(text, zone, now).expect(text);
-        assert_eq!(read.times, Some(5));
-        let first = read.next_after(Time(0));
+        let schedule = parse(text, zone, now).expect(text);
+        assert_eq!(schedule.times, Some(5));
+        let first = schedule.next_after(Time(0));
         assert_eq!(first, Some(at(start)), "{text} {zone}");
-        let back = read.to_text(first, read.times);
-        assert_eq!(back, format!("R5/{written}/P1D"));
-        let again = parse(&back, zone, now).expect("its own text");
-        assert_eq!(again.next_after(Time(0)), first, "{back}");
+        let serialized = schedule.to_text(first, schedule.times);
+        assert_eq!(serialized, format!("R5/{formatted}/P1D"));
+        let reparsed = parse(&serialized, zone, now).expect("its own text");
+        assert_eq!(reparsed.next_after(Time(0)), first, "{serialized}");
     }
 }
 
 #[test]
 fn starts_in_the_past_use_up_no_repeats() {
     let begin = |text: &str, after: &str| {
-        let read = parse(text, "", at("2026-01-01T00:00:00Z")).expect("a schedule");
-        let (next, left) = read.begin(at(after), at(after));
-        (next.map(|next| next.to_timestamp()), left)
+        let schedule = parse(text, "", at("2026-01-01T00:00:00Z")).expect("a schedule");
+        let (next, remaining) = schedule.begin(at(after), at(after));
+        (next.map(|next| next.to_timestamp()), remaining)
     };
     let time = |text: &str| Some(format!("2026-01-{text}.000Z"));
     for (text, expected) in [
@@ -167,7 +167,7 @@ fn days_and_weekdays_count_as_in_cron() {
 #[test]
 fn bad_schedules_say_what_is_wrong() {
     let parse_error = |text: &str, zone: &str| match parse(text, zone, at("2026-01-01T00:00:00Z")) {
-        Ok(read) => panic!("{text} is read as {read:?}"),
+        Ok(schedule) => panic!("{text} is read as {schedule:?}"),
         Err(error) => error,
     };
     use ScheduleError as E;
@@ -277,10 +277,10 @@ proptest! {
         let schedule = schedule(&format!("R/{start}/{period}"), "UTC");
         let schedule = Schedule { zone: ZONES[zone].into(), ..schedule };
         let (first, span) = (start.to_zoned(local), period.parse::<Span>().unwrap());
-        let each = (0i64..).map(|n| first.checked_add(span.checked_mul(n).unwrap()).unwrap());
-        let mut later = each.map(|zoned| zoned.timestamp()).skip_while(|timestamp| *timestamp <= after);
+        let occurrences = (0i64..).map(|n| first.checked_add(span.checked_mul(n).unwrap()).unwrap());
+        let mut upcoming = occurrences.map(|zoned| zoned.timestamp()).skip_while(|timestamp| *timestamp <= after);
         let found = schedule.next_after(Time(u64::try_from(after.as_millisecond()).unwrap()));
-        let expected = later.next().unwrap().as_millisecond();
+        let expected = upcoming.next().unwrap().as_millisecond();
         prop_assert_eq!(found, Some(Time(u64::try_from(expected).unwrap())));
     }
 }

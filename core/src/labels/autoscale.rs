@@ -53,13 +53,13 @@ pub fn is_autoscale_label(label: &str) -> bool {
 /// Parses an app's autoscaling policy; `None` if it has none or a label is invalid.
 pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
     let label_value = |label: &str| app.labels.get(label).map(|value| value.trim());
-    let mut bad: Vec<BadLabel> = Vec::new();
+    let mut errors: Vec<BadLabel> = Vec::new();
     let mut number = |label: &'static str| {
-        let read = label_value(label)?.parse().ok().filter(|number| (1..=MAX).contains(number));
-        if read.is_none() {
-            bad.push(BadLabel { label, message: format!("must be a number from 1 to {MAX}") });
+        let parsed = label_value(label)?.parse().ok().filter(|number| (1..=MAX).contains(number));
+        if parsed.is_none() {
+            errors.push(BadLabel { label, message: format!("must be a number from 1 to {MAX}") });
         }
-        read
+        parsed
     };
     // Other autoscalers use a minimum of 0 for scale to zero.
     let to_zero = label_value(LABEL_AUTOSCALE_MIN) == Some("0");
@@ -70,43 +70,44 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         let Some(text) = label_value(label) else { continue };
         match target(text, unit, measure) {
             Some(target) => targets.push((measure, target)),
-            None => bad.push(BadLabel { label, message: format!("must be {expected}") }),
+            None => errors.push(BadLabel { label, message: format!("must be {expected}") }),
         }
     }
-    let mut wrong = |label, message: &str| bad.push(BadLabel { label, message: message.into() });
+    let mut reject =
+        |label, message: &str| errors.push(BadLabel { label, message: message.into() });
     let metric = label_value(LABEL_AUTOSCALE_METRIC).and_then(|text| {
-        let read = metric(text);
-        if read.is_none() {
+        let parsed = metric(text);
+        if parsed.is_none() {
             let expected =
                 "must be a name and a number, like queue_length=10 or /path queue_length=10";
-            wrong(LABEL_AUTOSCALE_METRIC, expected);
+            reject(LABEL_AUTOSCALE_METRIC, expected);
         }
-        read
+        parsed
     });
     let idle_ms = label_value(LABEL_AUTOSCALE_IDLE).and_then(|text| {
-        let read = duration_ms(text);
-        read.as_ref().err().iter().for_each(|problem| wrong(LABEL_AUTOSCALE_IDLE, problem));
-        read.ok()
+        let parsed = duration_ms(text);
+        parsed.as_ref().err().iter().for_each(|problem| reject(LABEL_AUTOSCALE_IDLE, problem));
+        parsed.ok()
     });
     if to_zero && label_value(LABEL_AUTOSCALE_IDLE).is_none() {
         let problem = format!("0 requires {LABEL_AUTOSCALE_IDLE} (the idle timeout, such as 5m)");
-        wrong(LABEL_AUTOSCALE_MIN, &problem);
+        reject(LABEL_AUTOSCALE_MIN, &problem);
     }
     let labels = TARGETS.iter().map(|(label, ..)| *label).chain([LABEL_AUTOSCALE_METRIC]);
     let first = labels.clone().find(|label| label_value(label).is_some());
     match (label_value(LABEL_AUTOSCALE_MAX), first) {
         (None, Some(label)) => {
-            wrong(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
+            reject(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
         (None, None) if min.is_some() && idle_ms.is_none() => {
-            wrong(
+            reject(
                 LABEL_AUTOSCALE_MIN,
                 &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"),
             );
         }
         (Some(_), None) if idle_ms.is_none() => {
             let all = labels.chain([LABEL_AUTOSCALE_IDLE]).collect::<Vec<_>>().join(", ");
-            wrong(LABEL_AUTOSCALE_MAX, &format!("needs a target: one of {all}"));
+            reject(LABEL_AUTOSCALE_MAX, &format!("needs a target: one of {all}"));
         }
         _ => {}
     }
@@ -114,14 +115,15 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
     let default_max = if first.is_none() { min.unwrap_or(1) } else { MAX };
     let (min, max) = (min.unwrap_or(1), max.unwrap_or(default_max));
     if min > max {
-        wrong(LABEL_AUTOSCALE_MIN, &format!("must not be above {LABEL_AUTOSCALE_MAX}, {max}"));
+        reject(LABEL_AUTOSCALE_MIN, &format!("must not be above {LABEL_AUTOSCALE_MAX}, {max}"));
     }
-    let single = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|value| value == "true");
-    if max > 1 && single && label_value(LABEL_AUTOSCALE_MAX).is_some() {
-        wrong(LABEL_AUTOSCALE_MAX, "must be 1: the app allows a single instance");
+    let is_singleton = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|value| value == "true");
+    if max > 1 && is_singleton && label_value(LABEL_AUTOSCALE_MAX).is_some() {
+        reject(LABEL_AUTOSCALE_MAX, "must be 1: the app allows a single instance");
     }
-    let scales = bad.is_empty() && (!targets.is_empty() || metric.is_some() || idle_ms.is_some());
-    (scales.then_some(Policy { min, max, targets, metric, idle_ms }), bad)
+    let scales =
+        errors.is_empty() && (!targets.is_empty() || metric.is_some() || idle_ms.is_some());
+    (scales.then_some(Policy { min, max, targets, metric, idle_ms }), errors)
 }
 
 /// Parses `queue_length=10` or `max(queue_length)=10`, optionally preceded by a path.
@@ -134,8 +136,8 @@ fn metric(text: &str) -> Option<Metric> {
     let name = name.trim();
     let shared = name.strip_prefix("max(").and_then(|name| name.strip_suffix(')'));
     let (shared, name) = (shared.is_some(), shared.unwrap_or(name).trim());
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-    let is_valid_name = !name.is_empty() && name.chars().all(fits);
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
+    let is_valid_name = !name.is_empty() && name.chars().all(is_name_char);
     let target = target(number.trim(), "", Measure::Rate).filter(|_| is_valid_name)?;
     Some(Metric { path: path.into(), name: name.into(), shared, target })
 }
@@ -161,8 +163,8 @@ mod tests {
         let to_label =
             |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
         app.labels = labels.iter().map(to_label).collect();
-        let (policy, bad) = policy(&app);
-        (policy, bad.into_iter().map(|bad| bad.label).collect())
+        let (policy, errors) = policy(&app);
+        (policy, errors.into_iter().map(|errors| errors.label).collect())
     }
 
     #[test]
@@ -197,7 +199,7 @@ mod tests {
     #[test]
     fn each_mistake_names_its_label() {
         let max = ("AUTOSCALE_MAX", "5");
-        for (labels, wrong) in [
+        for (labels, invalid_label) in [
             (vec![max], LABEL_AUTOSCALE_MAX),
             (vec![("AUTOSCALE_IDLE", "5")], LABEL_AUTOSCALE_IDLE),
             (vec![max, ("AUTOSCALE_METRIC", "queue")], LABEL_AUTOSCALE_METRIC),
@@ -214,7 +216,7 @@ mod tests {
             (vec![("AUTOSCALE_MAX", "0"), ("AUTOSCALE_RPS", "9")], LABEL_AUTOSCALE_MAX),
             (vec![("AUTOSCALE_MAX", "-1"), ("AUTOSCALE_RPS", "9")], LABEL_AUTOSCALE_MAX),
         ] {
-            assert_eq!(with(&labels), (None, vec![wrong]), "{labels:?}");
+            assert_eq!(with(&labels), (None, vec![invalid_label]), "{labels:?}");
         }
     }
 }

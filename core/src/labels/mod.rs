@@ -58,12 +58,12 @@ const KNOWN: [&str; 21] = [
 
 /// Returns a warning for a label that the API accepts but that has no effect.
 pub fn label_warning(name: &str, value: &str) -> Option<String> {
-    let only = |expected: &str| {
+    let expect_value = |expected: &str| {
         (value != expected).then(|| format!("{name} has no effect unless set to {expected:?}"))
     };
     match name {
-        LABEL_RESIZE => only(RESIZE_BY_RESTART),
-        LABEL_REBALANCE => only("never"),
+        LABEL_RESIZE => expect_value(RESIZE_BY_RESTART),
+        LABEL_REBALANCE => expect_value("never"),
         _ if name.to_ascii_uppercase().starts_with(PREFIX) && !KNOWN.contains(&name) => {
             let hint = match closest_match(name, KNOWN) {
                 Some(suggestion) => format!("did you mean {suggestion}?"),

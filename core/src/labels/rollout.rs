@@ -64,30 +64,33 @@ impl RolloutOptions {
 
 /// Parses an app's rollout labels. Invalid labels are ignored and returned separately.
 pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
-    let mut bad = Vec::new();
+    let mut errors = Vec::new();
     let mut options = RolloutOptions::default();
-    let mut read = |label: &'static str, take: &mut dyn FnMut(&str) -> Result<(), String>| {
-        let value = app.labels.get(label).map(|value| value.trim());
-        if let Some(Err(message)) = value.map(take) {
-            bad.push(BadLabel { label, message });
-        }
-    };
-    read(LABEL_ROLLBACK_AFTER, &mut |value| {
+    let mut parse_label =
+        |label: &'static str, take: &mut dyn FnMut(&str) -> Result<(), String>| {
+            let value = app.labels.get(label).map(|value| value.trim());
+            if let Some(Err(message)) = value.map(take) {
+                errors.push(BadLabel { label, message });
+            }
+        };
+    parse_label(LABEL_ROLLBACK_AFTER, &mut |value| {
         duration_ms(value).map(|ms| options.rollback_after_ms = Some(ms))
     });
-    read(LABEL_READY_AFTER, &mut |value| {
+    parse_label(LABEL_READY_AFTER, &mut |value| {
         let ms = if value == "0s" { Ok(0) } else { duration_ms(value) };
         ms.map(|ms| options.ready_after_ms = Some(ms))
     });
-    read(LABEL_CANARY, &mut |value| share(value).map(|share| options.canary = Some(share)));
-    read(LABEL_BLUE_GREEN, &mut |value| parse_bool(value).map(|truth| options.blue_green = truth));
+    parse_label(LABEL_CANARY, &mut |value| share(value).map(|share| options.canary = Some(share)));
+    parse_label(LABEL_BLUE_GREEN, &mut |value| {
+        parse_bool(value).map(|truth| options.blue_green = truth)
+    });
     if options.blue_green
         && let Some(message) = blue_green_conflict(app, &options)
     {
         options.blue_green = false;
-        bad.push(BadLabel { label: LABEL_BLUE_GREEN, message });
+        errors.push(BadLabel { label: LABEL_BLUE_GREEN, message });
     }
-    (options, bad)
+    (options, errors)
 }
 
 /// Returns how long a new instance of an app without checks must run before it counts as healthy.
@@ -192,10 +195,10 @@ mod tests {
             ("", None),
         ];
         for (text, ms) in rows {
-            let (options, bad) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
+            let (options, errors) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
             assert_eq!(options.rollback_after_ms, ms, "{text:?}");
-            assert_eq!(bad.len(), usize::from(ms.is_none()), "{text:?}");
-            assert!(bad.iter().all(|bad| bad.label == LABEL_ROLLBACK_AFTER), "{text:?}");
+            assert_eq!(errors.len(), usize::from(ms.is_none()), "{text:?}");
+            assert!(errors.iter().all(|errors| errors.label == LABEL_ROLLBACK_AFTER), "{text:?}");
         }
     }
 
@@ -220,10 +223,10 @@ mod tests {
             ("", 10, None),
         ];
         for (text, instances, expected) in rows {
-            let (options, bad) = rollout_options(&with(&[(LABEL_CANARY, text)]));
+            let (options, errors) = rollout_options(&with(&[(LABEL_CANARY, text)]));
             let found = options.kind(instances);
             assert_eq!(found, expected.unwrap_or(RolloutKind::Rolling), "{text:?} of {instances}");
-            assert_eq!(bad.len(), usize::from(expected.is_none()), "{text:?}");
+            assert_eq!(errors.len(), usize::from(expected.is_none()), "{text:?}");
         }
     }
 
@@ -231,21 +234,25 @@ mod tests {
     fn blue_green_label_accepts_boolean_words() {
         let rows = [("true", true), ("Yes", true), ("1", true), ("on", true)];
         let rows = rows.into_iter().chain([("false", false), ("0", false), ("", false)]);
-        for (text, on) in rows {
-            let (options, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, text)]));
-            assert_eq!((options.kind(2) == RolloutKind::BlueGreen, bad), (on, vec![]), "{text:?}");
+        for (text, enabled) in rows {
+            let (options, errors) = rollout_options(&with(&[(LABEL_BLUE_GREEN, text)]));
+            assert_eq!(
+                (options.kind(2) == RolloutKind::BlueGreen, errors),
+                (enabled, vec![]),
+                "{text:?}"
+            );
         }
-        let (none, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "green")]));
-        assert_eq!((none.kind(2), bad.len()), (RolloutKind::Rolling, 1));
+        let (invalid, errors) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "green")]));
+        assert_eq!((invalid.kind(2), errors.len()), (RolloutKind::Rolling, 1));
         for (label, value, why) in [
             (LABEL_CANARY, "1", "choose one"),
             (LABEL_SINGLE_INSTANCE, "true", "a second instance"),
             (LABEL_DEVICES, "i2c:1", "the devices"),
         ] {
-            let (_, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "true"), (label, value)]));
-            assert_eq!(bad.len(), 1, "{label}");
-            assert_eq!(bad[0].label, LABEL_BLUE_GREEN);
-            assert!(bad[0].message.contains(why), "{}", bad[0].message);
+            let (_, errors) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "true"), (label, value)]));
+            assert_eq!(errors.len(), 1, "{label}");
+            assert_eq!(errors[0].label, LABEL_BLUE_GREEN);
+            assert!(errors[0].message.contains(why), "{}", errors[0].message);
         }
     }
 }

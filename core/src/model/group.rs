@@ -56,17 +56,19 @@ impl Group {
     pub fn apps_below(&self, group: &GroupId) -> impl Iterator<Item = (&AppId, &App)> {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
-        let below = self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
-        below.map(|(id, app)| (id, app.as_ref()))
+        let descendants =
+            self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
+        descendants.map(|(id, app)| (id, app.as_ref()))
     }
 
     /// Returns all descendants of a group, sorted by id.
     pub fn groups_below(&self, group: &GroupId) -> impl Iterator<Item = (&GroupId, &GroupRecord)> {
         let prefix = group.prefix();
         let from = GroupId::new(prefix.clone());
-        let below = self.groups.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
+        let descendants =
+            self.groups.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
         // The root's own path is its prefix.
-        below.filter(|(id, _)| !id.is_root())
+        descendants.filter(|(id, _)| !id.is_root())
     }
 }
 
@@ -155,8 +157,8 @@ mod tests {
             ("/a/b", &["/", "/a"], Some("/a")),
             ("/a/b/c", &["/", "/a", "/a/b"], Some("/a/b")),
         ];
-        for (path, around, parent) in rows {
-            assert_eq!(GroupId::ancestors(path).collect::<Vec<_>>(), around, "{path}");
+        for (path, ancestors, parent) in rows {
+            assert_eq!(GroupId::ancestors(path).collect::<Vec<_>>(), ancestors, "{path}");
             assert_eq!(GroupId::parent_of(path), parent.map(GroupId::new), "{path}");
         }
         assert_eq!(GroupId::root().prefix(), "/");
@@ -173,14 +175,14 @@ mod tests {
         root.imply();
         let all: Vec<&str> = root.groups.keys().map(GroupId::as_str).collect();
         assert_eq!(all, ["/", "/a", "/a/b"]);
-        let below = |id: &str| {
+        let descendants = |id: &str| {
             let id = GroupId::new(id);
             let apps: Vec<_> = root.apps_below(&id).map(|(id, _)| id.0.clone()).collect();
             let groups: Vec<_> = root.groups_below(&id).map(|(id, _)| id.0.clone()).collect();
             (apps.join(" "), groups.join(" "))
         };
-        assert_eq!(below("/"), ("/a/b/x /a/y /ab".into(), "/a /a/b".into()));
-        assert_eq!(below("/a"), ("/a/b/x /a/y".into(), "/a/b".into()));
-        assert_eq!(below("/b"), (String::new(), String::new()));
+        assert_eq!(descendants("/"), ("/a/b/x /a/y /ab".into(), "/a /a/b".into()));
+        assert_eq!(descendants("/a"), ("/a/b/x /a/y".into(), "/a/b".into()));
+        assert_eq!(descendants("/b"), (String::new(), String::new()));
     }
 }

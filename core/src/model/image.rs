@@ -46,9 +46,10 @@ impl App {
     /// Returns the fully qualified image names of the app or of a pod's containers.
     pub fn images(&self) -> impl Iterator<Item = String> {
         let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
-        let of_pod = self.pod.iter().flat_map(|pod| &pod.containers);
-        let of_pod = of_pod.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
-        docker.map(|docker| docker.image.as_str()).chain(of_pod).map(qualified_name)
+        let pod_images = self.pod.iter().flat_map(|pod| &pod.containers);
+        let pod_images =
+            pod_images.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
+        docker.map(|docker| docker.image.as_str()).chain(pod_images).map(qualified_name)
     }
 }
 
@@ -76,7 +77,7 @@ mod tests {
 
     #[test]
     fn names_are_completed_as_docker_does() {
-        for (written, qualified) in [
+        for (input, qualified) in [
             ("nginx", "docker.io/library/nginx:latest"),
             ("shop/web:2", "docker.io/shop/web:2"),
             ("localhost/web", "localhost/web:latest"),
@@ -84,7 +85,7 @@ mod tests {
             ("pi4.local:5000/a/b:1", "pi4.local:5000/a/b:1"),
             ("web:1@sha256:ab", "docker.io/library/web@sha256:ab"),
         ] {
-            assert_eq!(qualified_name(written), qualified);
+            assert_eq!(qualified_name(input), qualified);
         }
     }
 }

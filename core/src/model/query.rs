@@ -96,13 +96,13 @@ impl State {
 
     /// Returns an app's instances in id order, regardless of their goal.
     pub fn instances_of<'a>(&'a self, app_id: &'a AppId) -> impl Iterator<Item = &'a Instance> {
-        self.instances_like(app_id).filter(move |i| i.app_id == *app_id)
+        self.instances_with_app_prefix(app_id).filter(move |i| i.app_id == *app_id)
     }
 
     /// Returns the instances whose ids have an app's prefix. Ids contain the app path, so a range
     /// scan finds them without a full scan or a secondary index that would have to be kept
     /// consistent.
-    fn instances_like(&self, app_id: &AppId) -> impl Iterator<Item = &Instance> {
+    fn instances_with_app_prefix(&self, app_id: &AppId) -> impl Iterator<Item = &Instance> {
         let prefix = InstanceId::prefix(app_id);
         let from = InstanceId(prefix.clone());
         let range =
@@ -150,8 +150,8 @@ impl State {
     /// The attributes of an agent that constraints can use.
     pub fn place_attributes(&self, agent_id: &AgentId) -> BTreeMap<String, String> {
         let mut attributes = self.attributes_of(agent_id);
-        let reach = self.agents.get(agent_id).map(|agent| &agent.reach.host);
-        if let Some(host) = reach.filter(|host| !host.is_empty()) {
+        let advertised_host = self.agents.get(agent_id).map(|agent| &agent.reach.host);
+        if let Some(host) = advertised_host.filter(|host| !host.is_empty()) {
             attributes.insert(ADVERTISED_HOST_ATTRIBUTE.into(), host.clone());
         }
         attributes
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Returns a task's placement as constraints see it.
-    pub(crate) fn place_of(&self, task: &Task) -> TaskPlace {
+    pub(crate) fn place_of(&self, task: &Task) -> TaskPlacement {
         (task.host.clone(), self.place_attributes(&task.agent_id))
     }
 
@@ -308,7 +308,7 @@ impl State {
     /// Callers exclude tasks of other configurations, as Marathon does; otherwise an app that is
     /// `UNIQUE` per host could never be updated on a single-node cluster. Migrating tasks are
     /// excluded for the same reason: their replacements may need their slot in a constraint group.
-    fn places_of(&self, apps: &BTreeSet<&AppId>) -> BTreeMap<&AppId, Vec<(Time, TaskPlace)>> {
+    fn places_of(&self, apps: &BTreeSet<&AppId>) -> BTreeMap<&AppId, Vec<(Time, TaskPlacement)>> {
         let mut tasks: Vec<(&Instance, &Task)> = self
             .instances
             .values()
@@ -316,7 +316,7 @@ impl State {
             .filter_map(|i| Some((i, i.task.as_ref().filter(|t| t.misplaced.is_none())?)))
             .collect();
         tasks.sort_by_key(|(_, t)| t.staged_at);
-        let mut placements: BTreeMap<&AppId, Vec<(Time, TaskPlace)>> = BTreeMap::new();
+        let mut placements: BTreeMap<&AppId, Vec<(Time, TaskPlacement)>> = BTreeMap::new();
         for (instance, task) in tasks {
             let placement = self.place_of(task);
             placements
@@ -378,7 +378,7 @@ mod tests {
         }
         for (app, looked_at) in [("/a0", 1), ("/a1", 3), ("/a999", 1), ("/a1000", 0)] {
             let app_id = AppId::new(app);
-            assert_eq!(state.instances_like(&app_id).count(), looked_at, "{app}");
+            assert_eq!(state.instances_with_app_prefix(&app_id).count(), looked_at, "{app}");
             let found = state.instances_of(&app_id).filter(|i| i.app_id == app_id).count();
             assert_eq!(found, looked_at.min(1), "{app}");
         }

@@ -64,10 +64,10 @@ impl Unresizable {
 }
 
 impl App {
-    /// Returns whether a resize is enough to turn tasks of `earlier` into tasks of this app. Always
+    /// Returns whether a resize is enough to turn tasks of `previous` into tasks of this app. Always
     /// false for a pod, whose containers each have their own size. Labels for which `is_ignored_label` is
     /// true do not affect tasks.
-    pub fn only_resizes(&self, earlier: &App, is_ignored_label: impl Fn(&str) -> bool) -> bool {
+    pub fn only_resizes(&self, previous: &App, is_ignored_label: impl Fn(&str) -> bool) -> bool {
         let sized = |app: &App| {
             let mut config = app.config();
             config.labels.retain(|label, _| !is_ignored_label(label));
@@ -78,7 +78,7 @@ impl App {
             }
         };
         let by_restart = self.labels.get(LABEL_RESIZE).is_some_and(|v| v == RESIZE_BY_RESTART);
-        !by_restart && self.pod.is_none() && sized(self) == sized(earlier)
+        !by_restart && self.pod.is_none() && sized(self) == sized(previous)
     }
 
     /// Returns the earliest version whose tasks differ from new tasks only in size.

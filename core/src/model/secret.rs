@@ -179,8 +179,8 @@ impl App {
 impl TaskSpec {
     /// Returns every secret in this specification, including those of a pod's containers.
     pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut TaskSecret> {
-        let of_pod = self.pod.iter_mut().flat_map(|container| &mut container.spec.secrets);
-        self.secrets.iter_mut().chain(of_pod)
+        let pod_secrets = self.pod.iter_mut().flat_map(|container| &mut container.spec.secrets);
+        self.secrets.iter_mut().chain(pod_secrets)
     }
 
     /// Like [`TaskSpec::secrets_mut`], read only.

@@ -69,20 +69,24 @@ impl User {
 
 /// Returns whether the text is a valid user or token name.
 pub fn is_user_name(name: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@');
     // Names of only dots are rejected, because they are relative segments in a URL.
     name.chars().any(|c| c.is_ascii_alphanumeric())
         && name.len() <= USER_NAME_BYTES_MAX
-        && name.chars().all(good)
+        && name.chars().all(is_allowed)
 }
 
 /// Returns the role that these permissions grant at the path of an app, group or secret.
 pub fn role_at(permissions: &Permissions, path: &str) -> Option<Role> {
-    let holds = |group: &str| {
+    let contains_path = |group: &str| {
         let rest = path.trim_start_matches('/').strip_prefix(group.trim_matches('/'));
         group == "/" || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    permissions.iter().filter(|(group, _)| holds(group.as_str())).map(|(_, role)| *role).max()
+    permissions
+        .iter()
+        .filter(|(group, _)| contains_path(group.as_str()))
+        .map(|(_, role)| *role)
+        .max()
 }
 
 impl State {
@@ -99,10 +103,11 @@ impl State {
         let app = |id: &AppId| sees(id.as_str());
         // Ancestor groups stay visible, because they are part of an app's path.
         let leads_to = |group: &GroupId| {
-            let around = |granted: &GroupId| {
-                GroupId::ancestors(granted.as_str()).any(|around| around == group.as_str())
+            let is_ancestor = |granted: &GroupId| {
+                GroupId::ancestors(granted.as_str())
+                    .any(|is_ancestor| is_ancestor == group.as_str())
             };
-            sees(group.as_str()) || permissions.keys().any(around)
+            sees(group.as_str()) || permissions.keys().any(is_ancestor)
         };
         let mut filtered = self.clone();
         filtered.apps.retain(|id, _| app(id));
@@ -149,7 +154,7 @@ mod tests {
 
     #[test]
     fn user_names_are_validated() {
-        for (name, good) in [
+        for (name, valid) in [
             ("joe", true),
             ("joe@example.com", true),
             ("", false),
@@ -157,7 +162,7 @@ mod tests {
             ("a:b", false),
             ("..", false),
         ] {
-            assert_eq!(is_user_name(name), good, "{name}");
+            assert_eq!(is_user_name(name), valid, "{name}");
         }
         assert!(!is_user_name(&"a".repeat(65)));
     }

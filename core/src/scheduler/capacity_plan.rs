@@ -5,7 +5,7 @@ use super::constraint::{self, Host, Rules, Tally};
 use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, enrich_offers, place};
 use crate::model::{
     Agent, AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, Offer, Operator,
-    Resources, State, Task, TaskPlace, Time, Usage, Vitals, without_ports,
+    Resources, State, Task, TaskPlacement, Time, Usage, Vitals, without_ports,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +86,7 @@ impl<'a> CapacityPlan<'a> {
         let demand = extra_demand(self.state, app, None);
         let placed = self.placements.iter().filter(|landing| landing.app.id == app.id);
         let placed = placed.map(|landing| self.place_on(&landing.agent_id));
-        let placed: Vec<TaskPlace> = demand.placed.iter().cloned().chain(placed).collect();
+        let placed: Vec<TaskPlacement> = demand.placed.iter().cloned().chain(placed).collect();
         let number = |n: u32| InstanceId::compose(&app.id, &format!("paper-{n}"));
         let demands: Vec<Demand<'a>> = (0..count.min(INSTANCES_CONSIDERED_MAX))
             .map(|n| Demand { instance_id: number(n), placed: placed.clone(), ..demand.clone() })
@@ -98,9 +98,9 @@ impl<'a> CapacityPlan<'a> {
 
     /// Returns where the scheduler would place a task that has to leave its agent. Reserves
     /// nothing.
-    pub fn destination_of(&self, app: &'a App, leaves: &Instance) -> Option<AgentId> {
-        let mut demand = extra_demand(self.state, app, Some(&leaves.id));
-        let from = leaves.task.as_ref()?.agent_id.clone();
+    pub fn destination_of(&self, app: &'a App, migrating: &Instance) -> Option<AgentId> {
+        let mut demand = extra_demand(self.state, app, Some(&migrating.id));
+        let from = migrating.task.as_ref()?.agent_id.clone();
         demand.ineligible.insert(from, Ineligibility::Leaving);
         let demands = [demand];
         let offers = self.offers_to(&demands);
@@ -125,12 +125,12 @@ impl<'a> CapacityPlan<'a> {
             demands.iter().map(|demand| (&demand.instance_id, demand)).collect();
         for placed in placement.decisions {
             let Some(demand) = by_id.get(&placed.instance_id) else { continue };
-            let (agent_id, need) = (placed.agent_id, demand.need());
+            let (agent_id, required) = (placed.agent_id, demand.need());
             if let Some(offer) = self.offers.iter_mut().find(|o| o.agent_id == agent_id) {
-                offer.free = offer.free.minus(&need);
+                offer.free = offer.free.minus(&required);
             }
             self.ports.entry(agent_id.clone()).or_default().extend(placed.ports);
-            self.placements.push(PlannedPlacement { app: demand.app, agent_id, need });
+            self.placements.push(PlannedPlacement { app: demand.app, agent_id, need: required });
         }
         placement.refused.into_iter().last().map(|refusal| refusal.per_agent).unwrap_or_default()
     }
@@ -145,16 +145,16 @@ impl<'a> CapacityPlan<'a> {
         offers
     }
 
-    fn place_on(&self, agent_id: &AgentId) -> TaskPlace {
+    fn place_on(&self, agent_id: &AgentId) -> TaskPlacement {
         let name = self.state.agents.get(agent_id).map(|agent| agent.name.clone());
         (name.unwrap_or_default(), self.state.place_attributes(agent_id))
     }
 }
 
 /// Builds a demand for one more instance of an app. Constraints are evaluated against the app's
-/// tasks, except for misplaced tasks and the task of `leaves`.
-fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> Demand<'a> {
-    let remains = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != leaves;
+/// tasks, except for misplaced tasks and the task of `excluded`.
+fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId>) -> Demand<'a> {
+    let remains = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != excluded;
     let tasks = state.instances_of(&app.id).filter(remains).filter_map(|i| i.task.as_ref());
     let mut tasks: Vec<&Task> = tasks.filter(|task| task.misplaced.is_none()).collect();
     tasks.sort_by_key(|task| task.staged_at);
@@ -179,8 +179,8 @@ fn missing(state: &State) -> Vec<Demand<'_>> {
     }
     let mut demands = Vec::new();
     for (id, record) in &state.apps {
-        let have = desired.get(id).copied().unwrap_or_default();
-        let missing = record.app.instances.saturating_sub(have).min(INSTANCES_CONSIDERED_MAX);
+        let current = desired.get(id).copied().unwrap_or_default();
+        let missing = record.app.instances.saturating_sub(current).min(INSTANCES_CONSIDERED_MAX);
         // Apps with volumes already have their capacity reserved.
         if missing == 0 || record.app.is_resident() {
             continue;

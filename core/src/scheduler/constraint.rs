@@ -1,6 +1,6 @@
 //! Placement constraints (Marathon's contract, section 7).
 
-use crate::model::{ADVERTISED_HOST_ATTRIBUTE, Constraint, Operator, TaskPlace};
+use crate::model::{ADVERTISED_HOST_ATTRIBUTE, Constraint, Operator, TaskPlacement};
 use crate::pattern::Pattern;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,11 +30,11 @@ pub(crate) fn field_value<'a>(
 /// The placements of an app's tasks, in placement order.
 #[derive(Default)]
 pub(super) struct Tally {
-    placed: Vec<TaskPlace>,
+    placed: Vec<TaskPlacement>,
 }
 
 impl Tally {
-    pub fn of<'a>(placed: impl Iterator<Item = &'a TaskPlace>) -> Self {
+    pub fn of<'a>(placed: impl Iterator<Item = &'a TaskPlacement>) -> Self {
         Self { placed: placed.cloned().collect() }
     }
 
@@ -72,11 +72,11 @@ impl Rules {
         };
         let value = value.as_ref();
         // An agent has two names, and a constraint may use either.
-        let other = match rule.field.as_str() {
+        let alias = match rule.field.as_str() {
             "hostname" | "@hostname" => host.attributes.get(ADVERTISED_HOST_ATTRIBUTE),
             _ => None,
         };
-        let names = || std::iter::once(value).chain(other.map(String::as_str));
+        let names = || std::iter::once(value).chain(alias.map(String::as_str));
         match rule.operator {
             Operator::Unique => tally.count(&rule.field, value) == 0,
             Operator::Cluster => match operand {
@@ -113,7 +113,7 @@ impl Rules {
 /// Evaluates `GROUP_BY`. A new group is always accepted. An existing group is accepted only once
 /// the desired number of groups exists, and only if it is among the smallest.
 fn spreads(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
-    let groups_wanted = match operand.map(|w| w.trim().parse::<u64>()) {
+    let min_groups = match operand.map(|w| w.trim().parse::<u64>()) {
         None => 0,
         Some(Ok(groups)) => groups,
         Some(Err(_)) => return false,
@@ -123,7 +123,7 @@ fn spreads(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bo
         *groups.entry(placed).or_default() += 1;
     }
     let Some(group_count) = groups.get(value) else { return true };
-    groups.len() as u64 >= groups_wanted && groups.values().min() == Some(group_count)
+    groups.len() as u64 >= min_groups && groups.values().min() == Some(group_count)
 }
 
 /// Formats an attribute as Marathon does: scalars get at most three decimals and no trailing zeros,
@@ -151,12 +151,12 @@ fn decimal(text: &str) -> Option<i128> {
     let decimals: String = fraction.chars().chain("000".chars()).take(3).collect();
     let mut thousandths = format!("{integer}{decimals}").parse::<i128>().ok()?;
     let rest = fraction.get(3..).unwrap_or_default().trim_end_matches('0');
-    let up = match rest.as_bytes() {
+    let round_up = match rest.as_bytes() {
         [] => false,
         [b'5'] => thousandths % 2 == 1,
         [first, ..] => *first >= b'5',
     };
-    thousandths += i128::from(up);
+    thousandths += i128::from(round_up);
     Some(if negative { -thousandths } else { thousandths })
 }
 

@@ -19,8 +19,9 @@ impl<'a> FreeDevices<'a> {
         if requests.is_empty() {
             return Ok(());
         }
-        let served = self.match_requests(requests);
-        let missing = requests.iter().zip(&served).filter(|(_, served)| served.is_none());
+        let assignments = self.match_requests(requests);
+        let missing =
+            requests.iter().zip(&assignments).filter(|(_, assignments)| assignments.is_none());
         let reason = |(request, _): (&DeviceRequest, _)| Reason::DeviceMissing {
             id: request.id.clone(),
             in_use: self.devices.iter().any(|(device, _)| device.ids.contains(&request.id)),
@@ -43,12 +44,12 @@ impl<'a> FreeDevices<'a> {
     /// Matches a device to each request. A device that fits two requests goes to the request
     /// without an alternative, so that the order of the requests cannot cause a failure.
     fn match_requests(&self, requests: &[DeviceRequest]) -> Vec<Option<usize>> {
-        let mut served = vec![None; requests.len()];
+        let mut assignments = vec![None; requests.len()];
         for request in 0..requests.len() {
-            let mut tried = vec![false; self.devices.len()];
-            self.assign(requests, request, &mut served, &mut tried);
+            let mut visited = vec![false; self.devices.len()];
+            self.assign(requests, request, &mut assignments, &mut visited);
         }
-        served
+        assignments
     }
 
     /// Finds a device for a request, reassigning other requests if necessary.
@@ -56,21 +57,21 @@ impl<'a> FreeDevices<'a> {
         &self,
         requests: &[DeviceRequest],
         request: usize,
-        served: &mut [Option<usize>],
-        tried: &mut [bool],
+        assignments: &mut [Option<usize>],
+        visited: &mut [bool],
     ) -> bool {
         for (at, (device, in_use)) in self.devices.iter().enumerate() {
-            if *in_use || tried[at] || !device.ids.contains(&requests[request].id) {
+            if *in_use || visited[at] || !device.ids.contains(&requests[request].id) {
                 continue;
             }
-            tried[at] = true;
-            let holder = served.iter().position(|assigned| *assigned == Some(at));
+            visited[at] = true;
+            let holder = assignments.iter().position(|assigned| *assigned == Some(at));
             let free = match holder.filter(|_| !device.shared) {
                 None => true,
-                Some(holder) => self.assign(requests, holder, served, tried),
+                Some(holder) => self.assign(requests, holder, assignments, visited),
             };
             if free {
-                served[request] = Some(at);
+                assignments[request] = Some(at);
                 return true;
             }
         }

@@ -6,7 +6,7 @@
 use super::{Offer, Policy, Reason, enrich_offers, place, without_reserved};
 use crate::model::{
     AgentId, App, AppId, Demand, Goal, Instance, InstanceId, PortRange, Reservation, State,
-    TaskPlace,
+    TaskPlacement,
 };
 use std::collections::BTreeMap;
 
@@ -57,13 +57,13 @@ fn simulate(
     desired: u32,
 ) -> Forecast {
     let mut offers = without_reserved(state, offers);
-    let silent = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
-    let silent = silent.cloned().collect();
-    let mut forecast = Forecast { without_offer: silent, desired, ..Forecast::default() };
+    let without_offer = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
+    let without_offer = without_offer.cloned().collect();
+    let mut forecast = Forecast { without_offer, desired, ..Forecast::default() };
     return_resources(&mut offers, &going);
     // Like the scheduler, consider only tasks of this configuration for constraints.
-    let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
-    let current = retained.iter().copied().filter(|i| state.is_current(i) && !moves(i));
+    let is_misplaced = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
+    let current = retained.iter().copied().filter(|i| state.is_current(i) && !is_misplaced(i));
     let current: Vec<&Instance> = current.collect();
     let placed = places(state, &current);
     let mut reservations = idle(state, app, &retained);
@@ -95,9 +95,9 @@ fn simulate(
 /// replaces.
 fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Instance>) {
     let current = state.apps.get(&app.id).map(|record| &record.app);
-    let same = current.filter(|current| current.has_config_of(app));
+    let unchanged = current.filter(|current| current.has_config_of(app));
     let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
-    placed.partition(|i| i.goal == Goal::Running && same.is_some() && state.is_current(i))
+    placed.partition(|i| i.goal == Goal::Running && unchanged.is_some() && state.is_current(i))
 }
 
 /// Returns the app's reservations that no instance in `retained` uses. Its next tasks are placed there.
@@ -125,7 +125,7 @@ fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
 }
 
 /// Returns the placements of instances, in placement order.
-fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlace> {
+fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlacement> {
     let mut tasks: Vec<_> = instances.iter().filter_map(|i| i.task.as_ref()).collect();
     tasks.sort_by_key(|task| task.staged_at);
     tasks.into_iter().map(|task| state.place_of(task)).collect()

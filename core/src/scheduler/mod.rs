@@ -23,7 +23,7 @@ pub use run::run_pending_reason;
 
 use crate::model::{
     AgentId, App, AppId, Demand, Ineligibility, InstanceId, Offer, ROLE_ANY, Resources, State,
-    TaskPlace, Time,
+    TaskPlacement, Time,
 };
 use constraint::{Host, Rules, Tally};
 use devices::FreeDevices;
@@ -71,7 +71,7 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
     // A port that any demand requests by number is never allocated as a dynamic port.
     let fixed_ports: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
-    let mut open: Vec<OpenOffer<'_>> = offers
+    let mut open_offers: Vec<OpenOffer<'_>> = offers
         .iter()
         .map(|offer| OpenOffer {
             offer,
@@ -87,9 +87,9 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
         let tally = tallies
             .entry((&demand.app.id, demand.app.last_config_change))
             .or_insert_with(|| Tally::of(demand.placed.iter()));
-        match choose(&open, demand, tally, &mut rules) {
+        match choose(&open_offers, demand, tally, &mut rules) {
             Ok(index) => {
-                let chosen = &mut open[index];
+                let chosen = &mut open_offers[index];
                 chosen.free = chosen.free.minus(&demand.need());
                 tally.add(&chosen.offer.hostname, &chosen.offer.attributes);
                 placement.decisions.push(InstancePlacement {
@@ -121,20 +121,20 @@ pub fn of_reachable_agents(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> 
 type Objections = Vec<(AgentId, Vec<Reason>)>;
 
 fn choose(
-    open: &[OpenOffer<'_>],
+    open_offers: &[OpenOffer<'_>],
     demand: &Demand<'_>,
     tally: &Tally,
     rules: &mut Rules,
 ) -> Result<usize, Objections> {
-    let max_free = open.iter().fold(Resources::default(), |max_free, o| Resources {
+    let max_free = open_offers.iter().fold(Resources::default(), |max_free, o| Resources {
         cpus_milli: max_free.cpus_milli.max(o.free.cpus_milli),
         mem_bytes: max_free.mem_bytes.max(o.free.mem_bytes),
         ..max_free
     });
     let mut objections = Vec::new();
     let mut best = None;
-    for (index, candidate) in open.iter().enumerate() {
-        let reasons = reasons_against(candidate, demand, tally, rules);
+    for (index, candidate) in open_offers.iter().enumerate() {
+        let reasons = rejection_reasons(candidate, demand, tally, rules);
         if reasons.is_empty() {
             let offer = candidate.offer;
             let key = (
@@ -156,9 +156,10 @@ fn choose(
 /// its own role and `*`.
 fn accepted_roles(app: &App) -> impl Iterator<Item = &str> {
     let explicit = app.accepted_resource_roles.iter().flatten().map(String::as_str);
-    let usual = app.accepted_resource_roles.is_none();
-    let app_role = usual.then(|| app.role.as_deref().filter(|role| *role != ROLE_ANY)).flatten();
-    explicit.chain(usual.then_some(ROLE_ANY)).chain(app_role)
+    let uses_default = app.accepted_resource_roles.is_none();
+    let app_role =
+        uses_default.then(|| app.role.as_deref().filter(|role| *role != ROLE_ANY)).flatten();
+    explicit.chain(uses_default.then_some(ROLE_ANY)).chain(app_role)
 }
 
 /// Whether an app accepts the resources of an agent with these roles.
@@ -168,7 +169,7 @@ fn accepts_role(app: &App, roles: &BTreeSet<String>) -> bool {
 }
 
 /// Whether the constraints of an app allow one more task at `place`, besides the tasks in `placed`.
-pub(crate) fn accepts(app: &App, place: &TaskPlace, placed: &[TaskPlace]) -> bool {
+pub(crate) fn accepts(app: &App, place: &TaskPlacement, placed: &[TaskPlacement]) -> bool {
     let tally = Tally::of(placed.iter());
     let host = Host { name: &place.0, attributes: &place.1 };
     let mut rules = Rules::default();
@@ -183,68 +184,69 @@ fn free_score(free: &Resources, max_free: &Resources) -> u128 {
 }
 
 /// Returns all reasons for declining an offer, in the order in which Marathon checks them.
-fn reasons_against(
-    open: &OpenOffer<'_>,
+fn rejection_reasons(
+    candidate: &OpenOffer<'_>,
     demand: &Demand<'_>,
     tally: &Tally,
     rules: &mut Rules,
 ) -> Vec<Reason> {
     let app = demand.app;
     let mut reasons = Vec::new();
-    if !accepts_role(app, &open.offer.roles) {
+    if !accepts_role(app, &candidate.offer.roles) {
         reasons.push(Reason::UnfulfilledRole {
             accepted: accepted_roles(app).map(str::to_string).collect(),
-            roles: open.offer.roles.iter().cloned().collect(),
+            roles: candidate.offer.roles.iter().cloned().collect(),
         });
     }
-    let host = Host { name: &open.offer.hostname, attributes: &open.offer.attributes };
+    let host = Host { name: &candidate.offer.hostname, attributes: &candidate.offer.attributes };
     for constraint in &app.constraints {
         if !rules.is_satisfied(constraint, host, tally) {
             reasons.push(Reason::UnfulfilledConstraint { rule: constraint::text(constraint) });
         }
     }
-    if !open.offer.denied.is_empty() {
-        let needs = app.permissions();
-        let forbidden = needs.intersection(&open.offer.denied);
-        let host = &open.offer.hostname;
+    if !candidate.offer.denied.is_empty() {
+        let permissions = app.permissions();
+        let forbidden = permissions.intersection(&candidate.offer.denied);
+        let host = &candidate.offer.hostname;
         reasons
             .extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
     }
-    if app.id.is_job() && !open.offer.supports_jobs {
-        reasons.push(Reason::JobsUnsupported { host: open.offer.hostname.clone() });
+    if app.id.is_job() && !candidate.offer.supports_jobs {
+        reasons.push(Reason::JobsUnsupported { host: candidate.offer.hostname.clone() });
     }
     let missing = demand.missing_secrets.iter();
     reasons.extend(missing.map(|name| Reason::SecretMissing { name: name.clone() }));
-    if let Some(reservation) = demand.reservation.filter(|r| r.agent_id != open.offer.agent_id) {
+    if let Some(reservation) = demand.reservation.filter(|r| r.agent_id != candidate.offer.agent_id)
+    {
         reasons.push(Reason::NoCorrespondingReservationFound { host: reservation.host.clone() });
     }
-    match demand.ineligible.get(&open.offer.agent_id) {
+    match demand.ineligible.get(&candidate.offer.agent_id) {
         Some(Ineligibility::Draining) => {
-            reasons.push(Reason::AgentMaintenance { host: open.offer.hostname.clone() });
+            reasons.push(Reason::AgentMaintenance { host: candidate.offer.hostname.clone() });
         }
         Some(Ineligibility::Leaving) => reasons.push(Reason::TaskMigrating),
         None => {}
     }
-    let (need, free) = (demand.need(), &open.free);
-    if need.cpus_milli > free.cpus_milli {
-        let (need_milli, free_milli) = (need.cpus_milli, free.cpus_milli);
+    let (required, free) = (demand.need(), &candidate.free);
+    if required.cpus_milli > free.cpus_milli {
+        let (need_milli, free_milli) = (required.cpus_milli, free.cpus_milli);
         reasons.push(Reason::InsufficientCpus { need_milli, free_milli });
     }
-    if need.mem_bytes > free.mem_bytes {
-        let (need_bytes, free_bytes) = (need.mem_bytes, free.mem_bytes);
+    if required.mem_bytes > free.mem_bytes {
+        let (need_bytes, free_bytes) = (required.mem_bytes, free.mem_bytes);
         reasons.push(Reason::InsufficientMemory { need_bytes, free_bytes });
     }
-    if need.disk_bytes > free.disk_bytes {
-        let (need_bytes, free_bytes) = (need.disk_bytes, free.disk_bytes);
+    if required.disk_bytes > free.disk_bytes {
+        let (need_bytes, free_bytes) = (required.disk_bytes, free.disk_bytes);
         reasons.push(Reason::InsufficientDisk { need_bytes, free_bytes });
     }
-    if need.gpus > free.gpus {
-        reasons.push(Reason::InsufficientGpus { need: need.gpus, free: free.gpus });
+    if required.gpus > free.gpus {
+        reasons.push(Reason::InsufficientGpus { need: required.gpus, free: free.gpus });
     }
-    if let Err(reason) = open.ports.check(&app.port_requests()) {
+    if let Err(reason) = candidate.ports.check(&app.port_requests()) {
         reasons.push(reason);
     }
-    if let Err(missing) = open.devices.check(&app.devices()) {
+    if let Err(missing) = candidate.devices.check(&app.devices()) {
         reasons.extend(missing);
     }
     reasons

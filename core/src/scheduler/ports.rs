@@ -21,8 +21,8 @@ impl FreePorts {
     pub fn new(offer: &Offer, fixed_ports: &BTreeSet<u16>, seed: u64) -> Self {
         let ranges = without_ports(&offer.ports, &offer.own_ports);
         let fixed_ports: Vec<u16> = fixed_ports.iter().copied().collect();
-        let any = without_ports(&ranges, &fixed_ports);
-        Self { all: ranges, any, start: seed, node_ports: offer.own_ports.clone() }
+        let dynamic = without_ports(&ranges, &fixed_ports);
+        Self { all: ranges, any: dynamic, start: seed, node_ports: offer.own_ports.clone() }
     }
 
     /// Whether a task with these requests can get its ports.
@@ -38,8 +38,8 @@ impl FreePorts {
             }
             requested.push((port, request.protocol));
         }
-        let any = requests.iter().filter(|r| r.fixed.is_none()).count() as u64;
-        if missing.is_empty() && any <= count(&self.any) {
+        let dynamic_count = requests.iter().filter(|r| r.fixed.is_none()).count() as u64;
+        if missing.is_empty() && dynamic_count <= count(&self.any) {
             return Ok(());
         }
         let required = u32::try_from(requests.len()).unwrap_or(u32::MAX);

@@ -200,8 +200,8 @@ impl Reason {
             Reason::InsufficientDisk { need_bytes, free_bytes } => {
                 shortage_remedy("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
             }
-            Reason::InsufficientGpus { need, free } => {
-                shortage_remedy("gpus", u64::from(*need), u64::from(*free), 1, "")
+            Reason::InsufficientGpus { need: required, free } => {
+                shortage_remedy("gpus", u64::from(*required), u64::from(*free), 1, "")
             }
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
                 "request fewer host ports".to_string()
@@ -235,40 +235,40 @@ fn list(roles: &[String]) -> String {
 }
 
 /// Suggests both remedies: lowering the request to the free amount, or freeing the missing amount.
-fn shortage_remedy(field: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
-    let missing = up(need.saturating_sub(free), unit);
+fn shortage_remedy(field: &str, required: u64, free: u64, unit: u64, name: &str) -> String {
+    let missing = up(required.saturating_sub(free), unit);
     // Rounded down, so that the demand fits.
-    let fits = down(free, unit);
-    if fits == "0" {
+    let available = down(free, unit);
+    if available == "0" {
         return format!("free {missing}{name} {field}");
     }
-    format!("set {field} to {fits} or less, or free {missing}{name}")
+    format!("set {field} to {available} or less, or free {missing}{name}")
 }
 
-fn describe_shortage(what: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
-    let missing = up(need.saturating_sub(free), unit);
+fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, name: &str) -> String {
+    let missing = up(required.saturating_sub(free), unit);
     format!(
-        "{what}: needs {}{name}, {}{name} free, {missing}{name} short",
-        up(need, unit),
+        "{resource}: needs {}{name}, {}{name} free, {missing}{name} short",
+        up(required, unit),
         down(free, unit)
     )
 }
 
 /// Amounts of at least this many units are shown without decimals.
-const WHOLE_FROM: u128 = 100;
+const NO_DECIMALS_MIN: u128 = 100;
 
 /// Formats `value / unit`, rounded up. Small values keep their decimals.
 fn up(value: u64, unit: u64) -> String {
     let thousandths = (u128::from(value) * 1000).div_ceil(u128::from(unit));
     let integer = thousandths.div_ceil(1000);
-    if integer >= WHOLE_FROM { integer.to_string() } else { decimal(thousandths) }
+    if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }
 }
 
 /// Like [`up`], but rounds down.
 fn down(value: u64, unit: u64) -> String {
     let thousandths = u128::from(value) * 1000 / u128::from(unit);
     let integer = thousandths / 1000;
-    if integer >= WHOLE_FROM { integer.to_string() } else { decimal(thousandths) }
+    if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }
 }
 
 fn decimal(thousandths: u128) -> String {

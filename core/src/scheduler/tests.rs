@@ -43,7 +43,7 @@ fn constraints_follow_the_contract() {
         (Is, Some("a"), &[], [true, false, false]),
     ];
     for (operator, value, placed, accepted) in cases {
-        let placed: Vec<TaskPlace> =
+        let placed: Vec<TaskPlacement> =
             placed.iter().map(|rack| ("h".to_string(), attributes(&[("rack", rack)]))).collect();
         let tally = Tally::of(placed.iter());
         let racks = [attributes(&[("rack", "a")]), attributes(&[("rack", "b")]), attributes(&[])];
@@ -83,14 +83,14 @@ fn values_are_compared_as_they_are_printed() {
         ("4.0.1", Is, Some("4.0.1"), None, true),
         ("4.0.1", Like, Some(r"4\.0\.1"), None, true),
     ];
-    for (attribute, operator, value, earlier, accepted) in rows {
-        let placed: Vec<TaskPlace> =
-            earlier.iter().map(|v| ("other".to_string(), attributes(&[("a", v)]))).collect();
+    for (attribute, operator, value, placed_values, accepted) in rows {
+        let placed: Vec<TaskPlacement> =
+            placed_values.iter().map(|v| ("other".to_string(), attributes(&[("a", v)]))).collect();
         let host_attributes = attributes(&[("a", attribute)]);
         let host = Host { name: "h", attributes: &host_attributes };
         let rule = rule("a", *operator, *value);
         let satisfied = Rules::default().is_satisfied(&rule, host, &Tally::of(placed.iter()));
-        assert_eq!(satisfied, *accepted, "{attribute} {rule:?} {earlier:?}");
+        assert_eq!(satisfied, *accepted, "{attribute} {rule:?} {placed_values:?}");
     }
 }
 
@@ -98,7 +98,7 @@ fn values_are_compared_as_they_are_printed() {
 #[test]
 fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
     use Operator::*;
-    let none = BTreeMap::new();
+    let no_attributes = BTreeMap::new();
     for (operator, value) in [
         (Unique, None),
         (Cluster, None),
@@ -112,7 +112,7 @@ fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
         (Is, Some("")),
     ] {
         for field in ["rack", "@region", "@zone"] {
-            let host = Host { name: "h", attributes: &none };
+            let host = Host { name: "h", attributes: &no_attributes };
             let satisfied = Rules::default().is_satisfied(
                 &rule(field, operator, value),
                 host,
@@ -160,7 +160,7 @@ fn roles_are_matched_between_apps_and_agents() {
 
 #[test]
 fn expressions_match_the_whole_value() {
-    let (host, none) = (attributes(&[("rack", "rack-12")]), Tally::default());
+    let (host, empty_tally) = (attributes(&[("rack", "rack-12")]), Tally::default());
     for (pattern, matches) in [
         ("rack-1", false),
         ("rack-1.", true),
@@ -172,17 +172,21 @@ fn expressions_match_the_whole_value() {
     ] {
         let host = Host { name: "h", attributes: &host };
         let like = rule("rack", Operator::Like, Some(pattern));
-        assert_eq!(Rules::default().is_satisfied(&like, host, &none), matches, "{pattern}");
+        assert_eq!(Rules::default().is_satisfied(&like, host, &empty_tally), matches, "{pattern}");
         let unlike = rule("rack", Operator::Unlike, Some(pattern));
-        assert_eq!(Rules::default().is_satisfied(&unlike, host, &none), !matches, "{pattern}");
+        assert_eq!(
+            Rules::default().is_satisfied(&unlike, host, &empty_tally),
+            !matches,
+            "{pattern}"
+        );
     }
 }
 
 #[test]
 fn fields_name_host_place_or_attribute() {
     let attributes = attributes(&[("zone", "z1"), ("@region", "eu"), ("cores", "4.000")]);
-    let none = Tally::default();
-    for (field, value, holds) in [
+    let empty_tally = Tally::default();
+    for (field, value, satisfied) in [
         ("hostname", "h1", true),
         ("@hostname", "h1", true),
         ("@zone", "z1", true),
@@ -200,7 +204,11 @@ fn fields_name_host_place_or_attribute() {
     ] {
         let host = Host { name: "h1", attributes: &attributes };
         let rule = rule(field, Operator::Is, Some(value));
-        assert_eq!(Rules::default().is_satisfied(&rule, host, &none), holds, "{field} IS {value}");
+        assert_eq!(
+            Rules::default().is_satisfied(&rule, host, &empty_tally),
+            satisfied,
+            "{field} IS {value}"
+        );
     }
 }
 
@@ -265,14 +273,14 @@ fn tasks_spread_then_prefer_the_most_free_resources() {
 fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
     let mut careful = offer("n1", 300, 300);
     careful.denied = [Permission::HostVolumes, Permission::Privileged].into();
-    let open = offer("n2", 100, 100);
+    let permissive = offer("n2", 100, 100);
     let mut app = small("/a");
     let (extract, executable, cache) = (false, false, false);
     let uri = "file:///etc/motd".into();
     app.fetch = vec![Fetch { uri, extract, executable, cache, dest_path: None }];
     let (app, unprivileged) = (leak(app), leak(small("/b")));
     let placement =
-        place(&[careful.clone(), open], &demands(&[app, unprivileged]), &Policy::default());
+        place(&[careful.clone(), permissive], &demands(&[app, unprivileged]), &Policy::default());
     assert_eq!(hosts(&placement), ["n2", "n1"]);
     let refusal = place(&[careful], &demands(&[app]), &Policy::default()).refused.remove(0);
     let reason = &refusal.per_agent[0].1[0];
@@ -329,9 +337,9 @@ fn fixed_and_dynamic_ports_are_allocated() {
     use Protocol::*;
     let dynamic = with_ports("/d", false, &[(10_000, Tcp), (10_001, Udp)]);
     let pinned = with_ports("/p", true, &[(101, Tcp)]);
-    let both = with_ports("/b", true, &[(102, Tcp), (102, Udp)]);
+    let tcp_and_udp = with_ports("/b", true, &[(102, Tcp), (102, Udp)]);
     let clash = with_ports("/c", true, &[(103, Tcp), (103, UdpTcp)]);
-    let outside = with_ports("/o", true, &[(80, Tcp)]);
+    let out_of_range = with_ports("/o", true, &[(80, Tcp)]);
     let ports = |apps: &[&'static App], port_seed| {
         let offers = [offer("n1", 1000, 1000)];
         let placement = place(&offers, &demands(apps), &Policy { port_seed });
@@ -344,13 +352,13 @@ fn fixed_and_dynamic_ports_are_allocated() {
     assert_eq!(ports(&[dynamic, dynamic, dynamic], 0), [[100, 101], [102, 103]]);
     // Port 101 is reserved for the later demand that requests it.
     assert_eq!(ports(&[dynamic, pinned, pinned], 0), [vec![100, 102], vec![101]]);
-    assert_eq!(ports(&[both, both], 0), [[102, 102]]);
-    assert_eq!(ports(&[clash, outside], 0), [[0; 0]; 0]);
+    assert_eq!(ports(&[tcp_and_udp, tcp_and_udp], 0), [[102, 102]]);
+    assert_eq!(ports(&[clash, out_of_range], 0), [[0; 0]; 0]);
 }
 
 #[test]
 fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
-    let outside = with_ports("/o", true, &[(80, Protocol::Tcp), (102, Protocol::Tcp)]);
+    let out_of_range = with_ports("/o", true, &[(80, Protocol::Tcp), (102, Protocol::Tcp)]);
     let mut state = State::default();
     let total = Resources { cpus_milli: 1000, mem_bytes: 1000, disk_bytes: 1000, gpus: 0 };
     let agent = Agent {
@@ -363,13 +371,13 @@ fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
         reach: <_>::default(),
     };
     state.agents.insert(agent.id.clone(), agent);
-    let demands = demands(&[outside]);
+    let demands = demands(&[out_of_range]);
     let mut listening = offer("n1", 1000, 1000);
     listening.ports = vec![PortRange { begin: 100, end: 101 }];
-    let with = |offer: Offer| enrich_offers(&state, vec![offer], &demands).remove(0).ports;
+    let offered_ports = |offer: Offer| enrich_offers(&state, vec![offer], &demands).remove(0).ports;
     let extra = PortRange { begin: 80, end: 80 };
-    assert_eq!(with(offer("n1", 1, 1)), [extra, PortRange { begin: 100, end: 103 }]);
+    assert_eq!(offered_ports(offer("n1", 1, 1)), [extra, PortRange { begin: 100, end: 103 }]);
     // A process listens on 102, inside the range: the agent's offer counts.
-    assert_eq!(with(listening), [extra, PortRange { begin: 100, end: 101 }]);
-    assert_eq!(with(offer("unknown", 1, 1)), [PortRange { begin: 100, end: 103 }]);
+    assert_eq!(offered_ports(listening), [extra, PortRange { begin: 100, end: 101 }]);
+    assert_eq!(offered_ports(offer("unknown", 1, 1)), [PortRange { begin: 100, end: 103 }]);
 }

@@ -25,7 +25,7 @@ impl Cidr {
 
     /// Returns whether an allow-list admits a client. An empty list admits all clients, and an
     /// invalid entry matches none.
-    pub fn list_admits(list: &[String], client: IpAddr) -> bool {
+    pub fn allow_list_permits(list: &[String], client: IpAddr) -> bool {
         list.is_empty()
             || list.iter().filter_map(|text| Cidr::parse(text)).any(|net| net.contains(client))
     }

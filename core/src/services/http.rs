@@ -49,8 +49,9 @@ impl AcmeChallenge {
     /// Returns the response to a request, if it is this challenge.
     pub fn respond(&self, host: &str, path: &str) -> Option<String> {
         let token = path.strip_prefix("/.well-known/acme-challenge/")?;
-        let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        let is_challenge = host == self.host && !token.is_empty() && token.chars().all(good);
+        let is_token_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        let is_challenge =
+            host == self.host && !token.is_empty() && token.chars().all(is_token_char);
         is_challenge.then(|| format!("{token}.{}", self.thumbprint))
     }
 }
@@ -242,10 +243,10 @@ mod tests {
             ..HttpRoute::default()
         };
         assert_eq!(found, Some(want));
-        for none in
+        for labels in
             [&[][..], &[("PATH", "/")], &[("VHOST", " ,")], &[("VHOST", "a"), ("ENABLED", "no")]]
         {
-            assert_eq!(route(none), None, "{none:?}");
+            assert_eq!(route(labels), None, "{labels:?}");
         }
         // A malformed label yields an empty hash, so every login is rejected.
         let secret = route(&[("VHOST", "a"), ("AUTH", "joe")]).expect("a route");

@@ -164,8 +164,8 @@ pub fn services(
             }
         }
     }
-    let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
-    let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
+    let ports_entry = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
+    let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(ports_entry).collect();
     let holders = PortOwners::of(state, &ports);
     let mut table = BTreeMap::new();
     for (id, app_ports) in &ports {
@@ -181,8 +181,8 @@ pub fn services(
 
 /// Returns an app's ports, with the apps that won any port conflicts.
 pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
-    let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
-    let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
+    let app_ports = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
+    let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(app_ports).collect();
     let mut ports = all.get(id).cloned().unwrap_or_default();
     let holders = PortOwners::of(state, &all);
     ports.iter_mut().for_each(|port| port.conflicts = holders.taken(id, port));
@@ -214,15 +214,15 @@ fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     if record.app.version == instance_app.version {
         return task.ports.clone();
     }
-    let (now, then) = (ports::ports(&record.app), ports::ports(instance_app));
-    let same = |port: &ServicePort, other: &ServicePort| {
+    let (now, instance_ports) = (ports::ports(&record.app), ports::ports(instance_app));
+    let is_same_port = |port: &ServicePort, other: &ServicePort| {
         (port.number != 0 && port.number == other.number)
             || (port.name.is_some() && port.name == other.name)
     };
     let port_index = |(at, port): (usize, &ServicePort)| {
-        let matched = then.iter().position(|other| same(port, other));
+        let matched = instance_ports.iter().position(|other| is_same_port(port, other));
         // The app has a single port, whose number has changed.
-        let port_index = matched.or((now.len() == 1 && then.len() == 1).then_some(at));
+        let port_index = matched.or((now.len() == 1 && instance_ports.len() == 1).then_some(at));
         port_index.and_then(|port_index| task.ports.get(port_index)).copied().unwrap_or(0)
     };
     now.iter().enumerate().map(port_index).collect()

@@ -85,8 +85,8 @@ impl Vip {
         let name: String = name.chars().filter(|c| *c != '/').collect();
         let port = port.parse().ok().filter(|port| *port != 0)?;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let good = !name.is_empty() && name.chars().all(is_allowed);
-        good.then(|| Vip { name: name.to_ascii_lowercase(), port })
+        let is_valid = !name.is_empty() && name.chars().all(is_allowed);
+        is_valid.then(|| Vip { name: name.to_ascii_lowercase(), port })
     }
 }
 
@@ -133,19 +133,20 @@ impl ServicePort {
 /// ignored.
 pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel>) {
     let wakes = app.contains_key(LABEL_AUTOSCALE_IDLE);
-    let (mut options, mut bad) = (PortOptions { wakes, ..PortOptions::default() }, Vec::new());
-    let mut read = |label: &'static str, expected: &str, take: &mut dyn FnMut(&str) -> bool| {
-        let value = port.get(label).or_else(|| app.get(label));
-        let value = value.map(|value| value.trim().to_ascii_lowercase());
-        if value.is_some_and(|value| !take(&value)) {
-            bad.push(BadLabel { label, message: format!("must be {expected}") });
-        }
-    };
-    read(LABEL_SERVICE, "network, route, cluster or off", &mut |value| {
+    let (mut options, mut errors) = (PortOptions { wakes, ..PortOptions::default() }, Vec::new());
+    let mut parse_label =
+        |label: &'static str, expected: &str, take: &mut dyn FnMut(&str) -> bool| {
+            let value = port.get(label).or_else(|| app.get(label));
+            let value = value.map(|value| value.trim().to_ascii_lowercase());
+            if value.is_some_and(|value| !take(&value)) {
+                errors.push(BadLabel { label, message: format!("must be {expected}") });
+            }
+        };
+    parse_label(LABEL_SERVICE, "network, route, cluster or off", &mut |value| {
         options.route_only = value == "route";
         options.route_only || value.parse().map(|open_to| options.open_to = open_to).is_ok()
     });
-    read(LABEL_BALANCE, "random, leastconn or source", &mut |value| {
+    parse_label(LABEL_BALANCE, "random, leastconn or source", &mut |value| {
         options.balance = match value {
             "random" => Balance::Random,
             "leastconn" => Balance::LeastConnections,
@@ -154,11 +155,11 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
         };
         true
     });
-    read(LABEL_PROXY_PROTOCOL, "true or false", &mut |value| {
+    parse_label(LABEL_PROXY_PROTOCOL, "true or false", &mut |value| {
         options.proxy_protocol = value == "true";
         ["true", "false"].contains(&value)
     });
-    (options, bad)
+    (options, errors)
 }
 
 /// Returns the ports of an app or a pod, in the order of its tasks' ports.

@@ -46,7 +46,7 @@ fn names() -> DnsRecords {
 #[test]
 fn names_resolve_to_ready_backends() {
     let names = names();
-    let found = |name: &str| {
+    let resolve = |name: &str| {
         let addresses = names.addresses(name)?;
         Some(addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
     };
@@ -73,7 +73,7 @@ fn names_resolve_to_ready_backends() {
         ("-s0.marathon.mesos", None),
     ];
     for (name, want) in rows {
-        assert_eq!(found(name).as_deref(), want, "{name}");
+        assert_eq!(resolve(name).as_deref(), want, "{name}");
     }
 }
 
@@ -93,7 +93,7 @@ fn virtual_addresses_have_names() {
 #[test]
 fn ports_are_found_by_app_and_by_name() {
     let names = names();
-    let found = |name: &str| {
+    let resolve = |name: &str| {
         let targets = names.targets(name)?;
         // The target's own name resolves to the same node.
         for target in &targets {
@@ -115,7 +115,7 @@ fn ports_are_found_by_app_and_by_name() {
         ("web-prod.marathon.mesos", None),
     ];
     for (name, want) in rows {
-        assert_eq!(found(name), want, "{name}");
+        assert_eq!(resolve(name), want, "{name}");
     }
 }
 

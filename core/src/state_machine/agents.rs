@@ -53,7 +53,7 @@ pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
     let (attributes, roles) = (state.place_attributes(agent_id), state.roles_of(agent_id));
     let mut judge = scheduler::AgentFit::new(attributes, roles);
     let draining = state.is_draining(agent_id);
-    let verdicts: Vec<(InstanceId, Option<String>)> = ids
+    let results: Vec<(InstanceId, Option<String>)> = ids
         .into_iter()
         .filter_map(|id| {
             // A stopping task keeps its mark, which decides whether the task still counts.
@@ -65,7 +65,7 @@ pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
             Some((id, drained.or_else(broken).or_else(evened)))
         })
         .collect();
-    for (id, broken) in verdicts {
+    for (id, broken) in results {
         if let Some(task) = state.instances.get_mut(&id).and_then(|i| i.task.as_mut()) {
             task.misplaced = broken;
         }

@@ -231,8 +231,8 @@ fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
         removed_checks = checks_of(&record.app);
     }
     record.scaled_to_zero &= app.instances == 0;
-    let earlier = std::mem::replace(&mut record.app, app);
-    record.versions.push(earlier);
+    let previous = std::mem::replace(&mut record.app, app);
+    record.versions.push(previous);
     events.push(Event::AppChanged { app_id: id, version, added_checks, removed_checks });
 }
 
@@ -291,19 +291,19 @@ fn prune_versions(state: &mut State, id: &AppId) {
     if surplus > 0 && state.level >= level::SCALING {
         // Prune scaling-only versions first, so that each configuration is retained as long as
         // possible.
-        let mut later = vec![record.app.last_config_change];
-        let again: BTreeSet<Time> = record
+        let mut newer_configs = vec![record.app.last_config_change];
+        let duplicate: BTreeSet<Time> = record
             .versions
             .iter()
             .rev()
             .filter(|app| {
-                let again = later.contains(&app.last_config_change);
-                later.push(app.last_config_change);
-                again && !used.contains(&app.version)
+                let duplicate = newer_configs.contains(&app.last_config_change);
+                newer_configs.push(app.last_config_change);
+                duplicate && !used.contains(&app.version)
             })
             .map(|app| app.version)
             .collect();
-        let first: BTreeSet<Time> = again.into_iter().take(surplus).collect();
+        let first: BTreeSet<Time> = duplicate.into_iter().take(surplus).collect();
         record.versions.retain(|app| !first.contains(&app.version));
         surplus -= first.len();
     }

@@ -77,14 +77,14 @@ fn check(
     if judge.first_violation(app, &agent.name).is_some() {
         return Err(RefusedAssignment::Unsuitable);
     }
-    let fresh = match &instance.reservation {
+    let new_reservation = match &instance.reservation {
         Some(reservation) if reservation.agent_id != agent.id => {
             return Err(RefusedAssignment::NotReserved);
         }
         Some(_) => None,
         None => Reservation::of(app, &instance.id, agent),
     };
-    let volumes = fresh.as_ref().map(Reservation::resources).unwrap_or_default();
+    let volumes = new_reservation.as_ref().map(Reservation::resources).unwrap_or_default();
     // Same accounting as the scheduler: an agent that now offers less than its tasks hold has none
     // of that resource left, but may still take a task that does not need it.
     if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
@@ -100,7 +100,7 @@ fn check(
         Some(_) => instance.id.pod_task(instance.incarnation),
         None => instance.id.task(instance.incarnation),
     };
-    Ok((task(state, id, agent, app, placed), fresh))
+    Ok((task(state, id, agent, app, placed), new_reservation))
 }
 
 fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePlacement) -> Task {
@@ -119,11 +119,11 @@ fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePl
 /// this one. The state does not list an agent's devices, so the agent rejects a task whose device
 /// is gone.
 fn devices_are_valid(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
-    let free = |(at, device): (usize, &HeldDevice)| {
+    let is_free = |(at, device): (usize, &HeldDevice)| {
         let earlier = devices.iter().take(at);
         !used.devices.iter().chain(earlier).any(|allocated| allocated.excludes(device))
     };
-    app.devices().len() == devices.len() && devices.iter().enumerate().all(free)
+    app.devices().len() == devices.len() && devices.iter().enumerate().all(is_free)
 }
 
 /// Checks that there is one port per request (the fixed port, or one from the agent's ranges) and

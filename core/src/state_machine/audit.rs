@@ -15,7 +15,7 @@ const SCALINGS_MAX: usize = 20;
 pub(super) fn record_request(
     state: &mut State,
     command: &Command,
-    by: &Requester,
+    requester: &Requester,
     events: &[Event],
 ) {
     if state.level < level::AUDIT_LOG {
@@ -61,7 +61,12 @@ pub(super) fn record_request(
     let at = state.now;
     for (id, entry) in deeds {
         let Some(record) = state.apps.get_mut(&id) else { continue };
-        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), entry };
+        let note = AuditRecord {
+            at,
+            user: requester.user.clone(),
+            from: requester.client_ip.clone(),
+            entry,
+        };
         add(&mut record.notes, note);
     }
 }

@@ -8,17 +8,17 @@ use crate::model::{BackoffStrategy, LaunchDelay, PPM, Time};
 /// maximum. The delay resets once the last failure is older than the maximum. Nothing else lowers
 /// it, because a successful launch says little about an app that fails after a minute.
 pub(crate) fn after_failure(
-    earlier: LaunchDelay,
+    previous: LaunchDelay,
     strategy: &BackoffStrategy,
     now: Time,
 ) -> LaunchDelay {
-    let failed_at = Time(earlier.until.0.saturating_sub(earlier.delay_ms));
+    let failed_at = Time(previous.until.0.saturating_sub(previous.delay_ms));
     let forgotten = now > failed_at.plus_ms(strategy.max_ms);
-    let delay_ms = if earlier.delay_ms == 0 || forgotten {
+    let delay_ms = if previous.delay_ms == 0 || forgotten {
         strategy.initial_ms
     } else {
         let grown =
-            u128::from(earlier.delay_ms) * u128::from(strategy.factor_ppm) / u128::from(PPM);
+            u128::from(previous.delay_ms) * u128::from(strategy.factor_ppm) / u128::from(PPM);
         u64::try_from(grown).unwrap_or(u64::MAX)
     }
     .min(strategy.max_ms);
@@ -51,8 +51,8 @@ mod tests {
             ("initial above maximum", delay(0, 0), huge, 5, delay(500, 505)),
             ("never overflows", delay(u64::MAX, 7), wild, 9, delay(u64::MAX, u64::MAX)),
         ];
-        for (name, earlier, strategy, now, expected) in cases {
-            assert_eq!(after_failure(earlier, &strategy, Time(now)), expected, "{name}");
+        for (name, previous, strategy, now, expected) in cases {
+            assert_eq!(after_failure(previous, &strategy, Time(now)), expected, "{name}");
         }
     }
 }

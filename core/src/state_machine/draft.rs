@@ -101,13 +101,13 @@ fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Resul
                 return Err(Rejection::PathTaken(parent, id.clone()));
             }
         }
-        let below = format!("{id}/");
-        let from = AppId::new(below.clone());
+        let prefix = format!("{id}/");
+        let from = AppId::new(prefix.clone());
         let stored = state.apps.range(from.clone()..).map(|(k, _)| k);
         let drafted = apps.range(from..).map(|(k, _)| k);
         let child = stored
-            .take_while(|k| k.0.starts_with(&below))
-            .chain(drafted.take_while(|k| k.0.starts_with(&below)))
+            .take_while(|k| k.0.starts_with(&prefix))
+            .chain(drafted.take_while(|k| k.0.starts_with(&prefix)))
             .find(|k| app_exists(k));
         if let Some(child) = child {
             return Err(Rejection::PathTaken(id.clone(), child.clone()));
@@ -157,14 +157,14 @@ impl Draft {
             let restart = self.restarts.contains(id);
             if !app.has_config_of(old) {
                 let restores = restores || state.level >= level::HISTORY;
-                let again = if restores { restored_config(state, app) } else { None };
+                let restored = if restores { restored_config(state, app) } else { None };
                 let is_ignored_label = |label: &str| {
                     (state.level >= level::JOBS && is_autoscale_label(label))
                         || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
                 };
                 let resized = !restart && app.only_resizes(old, is_ignored_label);
                 let tasks = if resized { old.tasks_since() } else { version };
-                let (config, scaling, tasks) = match again {
+                let (config, scaling, tasks) = match restored {
                     Some((config, tasks)) => (config, scaling, tasks),
                     None => (version, version, tasks),
                 };

@@ -64,7 +64,7 @@ pub(super) fn rebalance(state: &mut State, task_id: &TaskId) -> Vec<Event> {
 }
 
 /// Cancels the rebalancing of these tasks.
-pub(super) fn end_rebalance(state: &mut State, task_ids: &[TaskId]) -> Vec<Event> {
+pub(super) fn cancel_rebalance(state: &mut State, task_ids: &[TaskId]) -> Vec<Event> {
     for task_id in task_ids {
         let instance = task_id.instance().and_then(|id| state.instances.get_mut(&id));
         let task = instance.and_then(|instance| instance.task.as_mut());

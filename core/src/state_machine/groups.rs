@@ -74,18 +74,18 @@ fn drafted_or_stored(state: &State, groups: &Groups, id: &GroupId) -> Option<Gro
 }
 
 fn put_draft(state: &State, groups: &mut Groups, id: &GroupId, dependencies: &[AppId]) {
-    let earlier = drafted_or_stored(state, groups, id).unwrap_or_default();
-    let record = GroupRecord { dependencies: dependencies.to_vec(), ..earlier };
+    let previous = drafted_or_stored(state, groups, id).unwrap_or_default();
+    let record = GroupRecord { dependencies: dependencies.to_vec(), ..previous };
     groups.insert(id.clone(), Some(record));
 }
 
 fn remove_draft(state: &State, groups: &mut Groups, id: &GroupId, apps: &mut Apps) {
     apps.extend(state.apps_below(id).map(|(app, _)| (app.clone(), None)));
     let prefix = id.prefix();
-    let below = |other: &GroupId| other.0.starts_with(&prefix) && !other.is_root();
-    let stored: Vec<GroupId> = state.groups.keys().filter(|g| below(g)).cloned().collect();
+    let is_descendant = |other: &GroupId| other.0.starts_with(&prefix) && !other.is_root();
+    let stored: Vec<GroupId> = state.groups.keys().filter(|g| is_descendant(g)).cloned().collect();
     groups.extend(stored.into_iter().map(|group| (group, None)));
-    for (_, drafted) in groups.iter_mut().filter(|(group, _)| below(group)) {
+    for (_, drafted) in groups.iter_mut().filter(|(group, _)| is_descendant(group)) {
         *drafted = None;
     }
     let replacement = if id.is_root() { Some(GroupRecord::default()) } else { None };
@@ -101,9 +101,9 @@ pub(super) fn check_paths(
 ) -> Result<(), Rejection> {
     for (id, _) in groups.iter().filter(|(_, record)| record.is_some()) {
         let app_id = AppId::new(id.as_str());
-        let around = GroupId::ancestors(id.as_str()).map(AppId::new);
+        let ancestors = GroupId::ancestors(id.as_str()).map(AppId::new);
         if let Some(app) =
-            around.chain([app_id.clone()]).find(|a| current(state, apps, a).is_some())
+            ancestors.chain([app_id.clone()]).find(|a| current(state, apps, a).is_some())
         {
             return Err(Rejection::PathTaken(app, app_id));
         }
@@ -116,8 +116,8 @@ pub(super) fn check_paths(
         let stored = state.groups.range(group.clone()..).map(|(other, _)| other);
         // Paths that merely share the prefix (`/a-b`) may sort between a group and its members.
         let alike = stored.take_while(|other| other.0.starts_with(id.as_str()));
-        let left: Vec<GroupId> = alike.filter(|other| in_the_way(other)).cloned().collect();
-        for other in left {
+        let conflicting: Vec<GroupId> = alike.filter(|other| in_the_way(other)).cloned().collect();
+        for other in conflicting {
             let record = drafted_or_stored(state, groups, &other);
             if record.is_some_and(|record| !record.dependencies.is_empty()) {
                 return Err(Rejection::PathTaken(id.clone(), AppId(other.0)));
@@ -148,11 +148,11 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
     for (path, revives) in dead.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true))) {
         let own_group =
             draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
-        for around in GroupId::ancestors(path).chain(own_group) {
-            if current(state, &draft.apps, &AppId::new(around)).is_some() {
+        for ancestor in GroupId::ancestors(path).chain(own_group) {
+            if current(state, &draft.apps, &AppId::new(ancestor)).is_some() {
                 continue;
             }
-            let id = GroupId::new(around);
+            let id = GroupId::new(ancestor);
             let removed = draft.groups.get(&id).is_some_and(Option::is_none);
             if removed && !revives {
                 continue;

@@ -24,7 +24,7 @@ pub(super) fn add(
 ) -> Result<Vec<Event>, Rejection> {
     let record = state.apps.get(app_id).ok_or_else(|| Rejection::AppUnknown(app_id.clone()))?;
     let (version, desired) = current(state, record);
-    add_of(state, app_id, version, desired, ids)
+    add_instances_of_version(state, app_id, version, desired, ids)
 }
 
 /// Adds waiting instances of the stable version during a rollout, at most as many as it lacks. Adds
@@ -39,11 +39,11 @@ pub(super) fn add_stable(
     }
     let Some(rollout) = state.staged_rollout(app_id) else { return Ok(Vec::new()) };
     let (version, desired) = (rollout.stable, rollout.stable_instances);
-    add_of(state, app_id, version, desired, ids)
+    add_instances_of_version(state, app_id, version, desired, ids)
 }
 
 /// Adds instances of a version until `desired` instances have its configuration.
-fn add_of(
+fn add_instances_of_version(
     state: &mut State,
     app_id: &AppId,
     version: Time,
@@ -175,7 +175,7 @@ pub(super) fn release_volume(
 }
 
 /// Records that these volumes have been deleted, which frees their reserved disk space.
-pub(super) fn forget_volumes(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
+pub(super) fn record_volumes_deleted(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
     let Some(released) = state.released_volumes.get_mut(agent_id) else { return };
     released.retain(|id, _| !ids.contains(id));
     if released.is_empty() {

@@ -18,7 +18,7 @@ const SKIPS_RETAINED: usize = 10;
 pub(super) fn put(
     state: &mut State,
     job: &Job,
-    (next, left): (Option<Time>, Option<u32>),
+    (next, remaining): (Option<Time>, Option<u32>),
     counts: RunCounts,
 ) -> Result<Vec<Event>, Rejection> {
     if state.level < level::JOBS {
@@ -50,19 +50,19 @@ pub(super) fn put(
     let has_run = state.has_run(&name);
     match state.jobs.get_mut(&name).map(Arc::make_mut) {
         Some(record) => {
-            let same = record.job.trigger == job.trigger;
-            if !same {
+            let same_trigger = record.job.trigger == job.trigger;
+            if !same_trigger {
                 record.succeeded_parents.clear();
             }
             // Resubmitting a job must not repeat a start.
-            let goes_on = same && (!record.job.disabled || record.left == Some(0));
+            let goes_on = same_trigger && (!record.job.disabled || record.left == Some(0));
             record.job = job;
             (record.next, record.left) = match before {
-                Some(_) if record.left == Some(0) && !has_run => (next, left),
+                Some(_) if record.left == Some(0) && !has_run => (next, remaining),
                 _ if goes_on => (record.next, record.left),
                 // A re-enabled job keeps its remaining repeats.
-                Some(_) if same => (next, record.left),
-                _ => (next, left),
+                Some(_) if same_trigger => (next, record.left),
+                _ => (next, remaining),
             };
         }
         None => {
@@ -70,7 +70,7 @@ pub(super) fn put(
             let record = JobRecord {
                 job,
                 next,
-                left,
+                left: remaining,
                 counts,
                 succeeded_parents,
                 runs,
@@ -87,16 +87,16 @@ pub(super) fn put(
 /// Returns whether one of `parents` is `name` or depends on it.
 fn depends_on(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool {
     let mut visited = BTreeSet::new();
-    let mut open: Vec<&JobName> = parents.iter().collect();
-    while let Some(next) = open.pop() {
+    let mut pending: Vec<&JobName> = parents.iter().collect();
+    while let Some(next) = pending.pop() {
         if next == name {
             return true;
         }
         if !visited.insert(next) {
             continue;
         }
-        if let Some(Trigger::Parents(more)) = state.jobs.get(next).map(|r| &r.job.trigger) {
-            open.extend(more);
+        if let Some(Trigger::Parents(ancestors)) = state.jobs.get(next).map(|r| &r.job.trigger) {
+            pending.extend(ancestors);
         }
     }
     false
@@ -104,13 +104,15 @@ fn depends_on(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> boo
 
 /// Prunes finished one-off jobs to make room for another.
 fn prune_one_off_jobs(state: &mut State) {
-    let over = |(name, record): (&JobName, &Arc<JobRecord>)| {
-        let single = record.job.trigger == Trigger::Single && !record.runs.is_empty();
-        (single && state.runs_of(name).is_empty()).then(|| (record.job.app.version, name.clone()))
+    let finished_entry = |(name, record): (&JobName, &Arc<JobRecord>)| {
+        let is_one_off = record.job.trigger == Trigger::Single && !record.runs.is_empty();
+        (is_one_off && state.runs_of(name).is_empty())
+            .then(|| (record.job.app.version, name.clone()))
     };
-    let past: BTreeSet<(Time, JobName)> = state.jobs.iter().filter_map(over).collect();
-    let many = (past.len() + 1).saturating_sub(ONE_OFF_JOBS_RETAINED_MAX as usize);
-    for (_, name) in past.into_iter().take(many) {
+    let finished: BTreeSet<(Time, JobName)> =
+        state.jobs.iter().filter_map(finished_entry).collect();
+    let excess = (finished.len() + 1).saturating_sub(ONE_OFF_JOBS_RETAINED_MAX as usize);
+    for (_, name) in finished.into_iter().take(excess) {
         state.jobs.remove(&name);
     }
 }
@@ -155,29 +157,31 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
     state.jobs_at = at;
     let mut events = Vec::new();
     for DueRun { job: name, due, action: deal, next } in all {
-        let again = had_run(state, name, *due);
-        let lists = state.level >= level::JOB_QUEUE;
-        let merged =
-            lists && *deal == DueAction::Start && !again && runs::shared_run(state, name).is_some();
+        let already_ran = has_run_for_due_time(state, name, *due);
+        let has_queue = state.level >= level::JOB_QUEUE;
+        let merged = has_queue
+            && *deal == DueAction::Start
+            && !already_ran
+            && runs::shared_run(state, name).is_some();
         let Some(record) = state.jobs.get_mut(name).filter(|r| r.next == Some(*due)) else {
             continue;
         };
         let record = Arc::make_mut(record);
         record.next = *next;
         match if merged { &DueAction::Skip } else { deal } {
-            DueAction::Start if again => continue,
+            DueAction::Start if already_ran => continue,
             DueAction::Start => {}
             DueAction::Skip => {
                 record.counts.skipped = record.counts.skipped.saturating_add(1);
-                record.skips.extend(lists.then_some(*due));
+                record.skips.extend(has_queue.then_some(*due));
                 record.skips.drain(..record.skips.len().saturating_sub(SKIPS_RETAINED));
                 continue;
             }
             DueAction::Correct => continue,
         }
-        if let Some(left) = &mut record.left {
-            *left = left.saturating_sub(1);
-            if *left == 0 {
+        if let Some(remaining) = &mut record.left {
+            *remaining = remaining.saturating_sub(1);
+            if *remaining == 0 {
                 record.next = None;
             }
         }
@@ -189,11 +193,11 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
 
 /// Returns whether a due time already had a run. A due time can recur if a clock steps far back or
 /// the schedule is changed at that moment.
-fn had_run(state: &State, name: &JobName, due: Time) -> bool {
+fn has_run_for_due_time(state: &State, name: &JobName, due: Time) -> bool {
     let present = state.runs_of(name).into_iter().filter_map(|instance| instance.owner.run());
-    let past = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
+    let history = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
     let mut all =
-        present.map(|run| (run.cause, run.due)).chain(past.map(|run| (run.cause, run.due)));
+        present.map(|run| (run.cause, run.due)).chain(history.map(|run| (run.cause, run.due)));
     all.any(|run| run == (Cause::Schedule, due))
 }
 

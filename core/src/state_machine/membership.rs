@@ -84,17 +84,17 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if state.level < level::REACH {
         record.reach = AdvertisedAddress::default();
     }
-    let earlier = state.agents.insert(agent.id.clone(), record);
+    let previous = state.agents.insert(agent.id.clone(), record);
     if state.level >= level::SUBNETS {
         state.allocate_subnet(&agent.id);
     }
     if state.level >= level::REACH {
         rename_tasks(state, &agent.id);
     }
-    if earlier.is_none() {
+    if previous.is_none() {
         drain::arrive(state, &agent.id);
     }
-    if earlier.is_some_and(|earlier| affects_constraints(&earlier, agent)) {
+    if previous.is_some_and(|previous| affects_constraints(&previous, agent)) {
         agents::mark_misplaced(state, &agent.id);
     }
     let mut events = vec![Event::AgentRegistered { agent_id: agent.id.clone() }];
@@ -103,10 +103,10 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
 }
 
 /// Returns whether constraints may evaluate differently for the agent than before.
-fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
+fn affects_constraints(previous: &Agent, now: &Agent) -> bool {
     let constraint_fields =
         |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
-    constraint_fields(earlier) != constraint_fields(now)
+    constraint_fields(previous) != constraint_fields(now)
 }
 
 /// Updates an agent's tasks with its current name and address.

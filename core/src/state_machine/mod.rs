@@ -124,7 +124,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Wipe { ids } => Ok(instances::wipe(state, ids)),
         Command::ReleaseVolume { agent_id, id } => instances::release_volume(state, agent_id, id),
         Command::ForgetVolumes { agent_id, ids } => {
-            instances::forget_volumes(state, agent_id, ids);
+            instances::record_volumes_deleted(state, agent_id, ids);
             Ok(Vec::new())
         }
         Command::RollBack { id, deployment_id, reason } => {
@@ -135,13 +135,13 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Drain { agent_id } => drain::drain(state, agent_id),
         Command::Undrain { agent_id } => drain::undrain(state, agent_id),
         Command::Rebalance { task_id } => Ok(drain::rebalance(state, task_id)),
-        Command::EndRebalance { task_ids } => Ok(drain::end_rebalance(state, task_ids)),
+        Command::EndRebalance { task_ids } => Ok(drain::cancel_rebalance(state, task_ids)),
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
         Command::RaiseLevel { level } => level::raise(state, *level),
         Command::NameImages { images } => Ok(images::name(state, images)),
         Command::ChangeUser { name, change } => users::change(state, name, change),
-        Command::PutJob { job, next, left, counts } => {
-            jobs::put(state, job, (*next, *left), *counts)
+        Command::PutJob { job, next, left: remaining, counts } => {
+            jobs::put(state, job, (*next, *remaining), *counts)
         }
         Command::RemoveJob { name } => jobs::remove(state, name),
         Command::StartRuns { due, at } => Ok(jobs::start_due(state, due, *at)),

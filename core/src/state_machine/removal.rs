@@ -40,12 +40,12 @@ pub(super) fn remove_node(
         cluster.rotation_due = true;
     }
     events.push(Event::NodeRemoved { node_id: node_id.clone(), name });
-    let theirs = |i: &&Instance| {
+    let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);
         placed || i.reservation.as_ref().is_some_and(|r| r.agent_id == agent_id)
     };
     let ids: Vec<InstanceId> =
-        state.instances.values().filter(theirs).map(|i| i.id.clone()).collect();
+        state.instances.values().filter(is_on_node).map(|i| i.id.clone()).collect();
     for id in ids {
         match state.instances.get(&id).is_none_or(|instance| instance.owner.is_app()) {
             true => instances::remove(state, &id, &mut events),
@@ -78,16 +78,16 @@ pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Even
     if state.data_key.as_ref().is_none_or(|current_key| current_key.id != keys.replaces) {
         return Err(Rejection::OtherDataKey);
     }
-    let same = state.secrets.len() == keys.secrets.len()
+    let same_secrets = state.secrets.len() == keys.secrets.len()
         && state.secrets.iter().all(|(name, record)| {
             keys.secrets.get(name).is_some_and(|(version, _)| *version == record.version)
         });
-    if !same {
+    if !same_secrets {
         return Err(Rejection::SecretsChanged);
     }
     let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
-    let earlier = std::mem::replace(&mut cluster.ca_certificate, keys.ca_certificate.clone());
-    cluster.previous.push(earlier);
+    let previous_ca = std::mem::replace(&mut cluster.ca_certificate, keys.ca_certificate.clone());
+    cluster.previous.push(previous_ca);
     if cluster.previous.len() > PREVIOUS_CAS_MAX as usize {
         cluster.previous.remove(0);
     }

@@ -14,14 +14,14 @@ pub(super) fn begin(
 ) -> Result<Vec<Event>, Rejection> {
     let app = state.apps.get(app_id).ok_or_else(|| Rejection::AppUnknown(app_id.clone()))?;
     let (version, resources) = (app.app.version, app.app.resources);
-    let verdicts = state.resizable(app_id).into_iter();
+    let results = state.resizable(app_id).into_iter();
     let possible: BTreeSet<InstanceId> =
-        verdicts.filter(|(_, verdict)| verdict.is_ok()).map(|(id, _)| id).collect();
+        results.filter(|(_, result)| result.is_ok()).map(|(id, _)| id).collect();
     let mut events = Vec::new();
     for id in ids.iter().filter(|id| possible.contains(id)) {
         let task = state.instances.get_mut(id).and_then(|i| i.task.as_mut());
         let Some(task) = task else { continue };
-        let before = task.resizing().map_or(task.resources, |earlier| earlier.before);
+        let before = task.resizing().map_or(task.resources, |in_progress| in_progress.before);
         task.resources = task.resources.covering(&resources);
         task.resize = Some(Resize { version, resources, before, refused: None });
         let (task_id, app_id) = (task.id.clone(), app_id.clone());

@@ -40,7 +40,7 @@ pub(super) fn forget(state: &mut State, id: &InstanceId) {
 /// Releases the oldest retained data on an agent while the total exceeds its share of the disk. The
 /// newest is always retained.
 fn evict_oldest(state: &mut State, agent_id: &AgentId) {
-    let share =
+    let quota =
         state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / RETAINED_DISK_DIVISOR);
     let on_agent =
         state.retained_data.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
@@ -51,7 +51,7 @@ fn evict_oldest(state: &mut State, agent_id: &AgentId) {
     let mut sum = 0u64;
     for (at, (_, id, resources)) in on_agent.into_iter().enumerate() {
         sum = sum.saturating_add(resources.disk_bytes);
-        if at > 0 && share.is_some_and(|share| sum > share) {
+        if at > 0 && quota.is_some_and(|quota| sum > quota) {
             forget(state, &id);
         }
     }
@@ -85,6 +85,6 @@ pub(super) fn inherit(state: &mut State, app: &App) {
 
 /// Returns the instance whose retained data includes a volume.
 pub(super) fn owner(state: &State, volume: &VolumeId) -> Option<InstanceId> {
-    let holds = |data: &RetainedData| data.reservation.volumes.iter().any(|v| v.id == *volume);
-    state.retained_data.iter().find(|(_, data)| holds(data)).map(|(id, _)| id.clone())
+    let has_volume = |data: &RetainedData| data.reservation.volumes.iter().any(|v| v.id == *volume);
+    state.retained_data.iter().find(|(_, data)| has_volume(data)).map(|(id, _)| id.clone())
 }

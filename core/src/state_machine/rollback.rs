@@ -55,8 +55,9 @@ pub(super) fn roll_back(
         for (id, version) in before {
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {
-                let by = record.app.version;
-                record.last_rollback = Some(RollbackRecord { version, by, at, reason });
+                let new_version = record.app.version;
+                record.last_rollback =
+                    Some(RollbackRecord { version, by: new_version, at, reason });
             }
         }
     }
@@ -100,11 +101,11 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         AppChange::Remove(app) => !removed.iter().any(|group| app.0.starts_with(&group.prefix())),
         _ => true,
     });
-    let put = |(id, record): (&GroupId, &GroupRecord)| GroupChange::Put {
+    let to_change = |(id, record): (&GroupId, &GroupRecord)| GroupChange::Put {
         id: id.clone(),
         dependencies: record.dependencies.clone(),
     };
-    let restored = deployment.original.groups.iter().map(put);
+    let restored = deployment.original.groups.iter().map(to_change);
     let groups = removed.iter().cloned().map(GroupChange::Remove).chain(restored).collect();
     (apps, groups)
 }

@@ -28,14 +28,14 @@ pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Roll
 }
 
 fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
-    let same = old.has_config_of(new);
+    let same_config = old.has_config_of(new);
     // A version whose own rollout is unfinished is not a rollback target.
-    let untrusted = state.rollout(&old.id).filter(|earlier| !earlier.is_trusted());
+    let untrusted = state.rollout(&old.id).filter(|previous| !previous.is_trusted());
     let (stable, stable_instances) = match untrusted {
         // The instance count that the user sets applies to the app, whichever version runs.
-        Some(earlier) if same => (earlier.stable, new.instances),
-        Some(earlier) => (earlier.stable, earlier.stable_instances),
-        None if same => return None,
+        Some(previous) if same_config => (previous.stable, new.instances),
+        Some(previous) => (previous.stable, previous.stable_instances),
+        None if same_config => return None,
         // The version that was scaled to zero serves requests during the rollout.
         None if state.apps.get(&old.id).is_some_and(|record| record.scaled_to_zero) => {
             (stable_version(state, old), new.instances)
@@ -97,8 +97,8 @@ pub(super) fn leave_step(deployment: &mut Deployment, now: Time) {
 /// Records the phase changes that [`review`] finds. If there are none, the state is unchanged.
 pub(super) fn record(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>, Rejection> {
     let deployment = known(state, id)?;
-    let found = review(deployment, state, state.now);
-    Ok(enter(state, id, found))
+    let outcome = review(deployment, state, state.now);
+    Ok(enter(state, id, outcome))
 }
 
 pub(super) fn promote(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>, Rejection> {

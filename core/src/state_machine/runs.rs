@@ -125,8 +125,8 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
             let scheduled = run.cause == Cause::Schedule;
             events.extend(finish(state, &id, None, RunResult::stopped(DISABLED)));
             if let Some(record) = state.jobs.get_mut(&job.name).filter(|_| scheduled) {
-                let left = &mut Arc::make_mut(record).left;
-                *left = left.map(|left| left.saturating_add(1));
+                let remaining = &mut Arc::make_mut(record).left;
+                *remaining = remaining.map(|remaining| remaining.saturating_add(1));
             }
             continue;
         }
@@ -148,12 +148,12 @@ fn fresh_id(state: &State, name: &JobName) -> InstanceId {
     let (index, now) = (state.applied_index, state.now.0);
     let ids =
         (0u32..).map(|n| InstanceId::compose(&name.path(), &format!("{index:x}-{n}-{now:x}")));
-    let mut free = ids.filter(|id| !state.instances.contains_key(id));
-    free.next().unwrap_or_else(|| InstanceId::compose(&name.path(), "0"))
+    let mut unused = ids.filter(|id| !state.instances.contains_key(id));
+    unused.next().unwrap_or_else(|| InstanceId::compose(&name.path(), "0"))
 }
 
 /// Retries or finishes a run whose task has exited.
-pub(super) fn task_ended(
+pub(super) fn task_terminated(
     state: &mut State,
     id: &InstanceId,
     task: &Task,
@@ -171,7 +171,7 @@ pub(super) fn task_ended(
     let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
     // The task may have run without its exit being observed, for example during a power failure.
     let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
-    let with = |outcome| RunResult {
+    let result_with = |outcome| RunResult {
         outcome,
         exit_code: status.exit_code,
         reason: status.reason,
@@ -185,15 +185,15 @@ pub(super) fn task_ended(
             reason: None,
             message: String::new(),
         },
-        _ if finished => with(Outcome::Succeeded),
+        _ if finished => result_with(Outcome::Succeeded),
         _ if run.overdue => RunResult { exit_code: status.exit_code, ..RunResult::overdue() },
-        _ if !should_run => with(Outcome::Killed),
-        _ if may_have_run && status.exit_code.is_none() => with(Outcome::Unknown),
-        _ => with(Outcome::Failed),
+        _ if !should_run => result_with(Outcome::Killed),
+        _ if may_have_run && status.exit_code.is_none() => result_with(Outcome::Unknown),
+        _ => result_with(Outcome::Failed),
     };
-    let again = should_run && instance.incarnation <= run.retries.saturating_add(1);
+    let retry = should_run && instance.incarnation <= run.retries.saturating_add(1);
     match result {
-        RunResult { outcome: Outcome::Failed | Outcome::Unknown, message, .. } if again => {
+        RunResult { outcome: Outcome::Failed | Outcome::Unknown, message, .. } if retry => {
             run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
             run.failed = Some(failed_attempt(task, message));
             Vec::new()
@@ -216,22 +216,24 @@ pub(super) fn report(
     {
         let run = Arc::make_mut(run);
         match report {
-            RunReport::Progress(more) => run.processed = run.processed.saturating_add(more),
+            RunReport::Progress(delta) => run.processed = run.processed.saturating_add(delta),
             RunReport::End(code) => run.reported = run.reported.or(Some(code)),
         }
         return Ok(Vec::new());
     }
-    let mut runs = state.jobs.get_mut(name).into_iter().flat_map(|of| &mut Arc::make_mut(of).runs);
-    let past = runs.find(|run| run.last.as_ref().is_some_and(|(last, ..)| last == task_id));
-    let past = past.ok_or_else(|| Rejection::RunUnknown(task_id.clone()))?;
+    let mut runs =
+        state.jobs.get_mut(name).into_iter().flat_map(|record| &mut Arc::make_mut(record).runs);
+    let past_run = runs.find(|run| run.last.as_ref().is_some_and(|(last, ..)| last == task_id));
+    let past_run = past_run.ok_or_else(|| Rejection::RunUnknown(task_id.clone()))?;
     match report {
-        RunReport::Progress(more) => past.processed = past.processed.saturating_add(more),
-        RunReport::End(code) if past.outcome == Outcome::Unreported => {
+        RunReport::Progress(delta) => past_run.processed = past_run.processed.saturating_add(delta),
+        RunReport::End(code) if past_run.outcome == Outcome::Unreported => {
             let RunResult { outcome, exit_code, message, .. } = RunResult::reported(code);
-            (past.outcome, past.exit_code, past.message) = (outcome, exit_code, message);
-            past.ended = state.now;
-            let past = past.clone();
-            return Ok(count(state, name, past));
+            (past_run.outcome, past_run.exit_code, past_run.message) =
+                (outcome, exit_code, message);
+            past_run.ended = state.now;
+            let past_run = past_run.clone();
+            return Ok(count(state, name, past_run));
         }
         RunReport::End(_) => {}
     }
@@ -304,7 +306,7 @@ fn finish(
     let mut events = Vec::new();
     let Some(instance) = state.instances.get(id).cloned() else { return events };
     let Owner::Job(run) = &instance.owner else { return events };
-    let past = PastRun {
+    let past_run = PastRun {
         instance_id: id.clone(),
         cause: run.cause,
         due: run.due,
@@ -322,15 +324,15 @@ fn finish(
     };
     let name = run.job.clone();
     instances::remove(state, id, &mut events);
-    state.record_run(&name, past.clone());
-    events.extend(count(state, &name, past));
+    state.record_run(&name, past_run.clone());
+    events.extend(count(state, &name, past_run));
     events
 }
 
 /// Updates a job's counts with a run's outcome, and starts dependent jobs.
-fn count(state: &mut State, name: &JobName, past: PastRun) -> Vec<Event> {
-    let (now, outcome) = (state.now, past.outcome);
-    let mut events = vec![Event::RunEnded { job: name.clone(), run: Box::new(past) }];
+fn count(state: &mut State, name: &JobName, past_run: PastRun) -> Vec<Event> {
+    let (now, outcome) = (state.now, past_run.outcome);
+    let mut events = vec![Event::RunEnded { job: name.clone(), run: Box::new(past_run) }];
     let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) else { return events };
     let released = match outcome {
         Outcome::Succeeded => {

@@ -15,7 +15,7 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     let changes =
         |record: &&AppRecord| state.level >= level::JOBS && !app.has_config_of(&record.app);
     let Some(record) = state.apps.get(&app.id).filter(changes) else { return };
-    let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
+    let goes_back = record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));
     let needed = match policy(app).0 {
         // Start an instance so that a broken version fails now instead of at the next request.
         policy if record.scaled_to_zero && app.instances == 0 => {

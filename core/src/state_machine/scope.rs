@@ -21,9 +21,9 @@ pub(super) fn of(state: &State, draft: &Draft) -> Group {
         }
     }
     let linked = |app: &App| {
-        let around = || GroupId::ancestors(app.id.as_str()).chain([app.id.as_str()]);
+        let paths = || GroupId::ancestors(app.id.as_str()).chain([app.id.as_str()]);
         !app.dependencies.is_empty()
-            || (!links.is_empty() && around().any(|path| links.contains(path)))
+            || (!links.is_empty() && paths().any(|path| links.contains(path)))
     };
     let involved =
         state.apps.iter().filter(|(id, r)| draft.apps.contains_key(*id) || linked(&r.app));

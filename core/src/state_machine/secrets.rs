@@ -17,13 +17,13 @@ pub(super) fn store_data_key(
     node_id: &NodeId,
     copy: &Sealed,
 ) -> Result<Vec<Event>, Rejection> {
-    let none = || DataKey { id: id.to_string(), copies: Default::default() };
+    let empty_key = || DataKey { id: id.to_string(), copies: Default::default() };
     // Two leaders may each have generated a data key, but everything must be encrypted with the
     // same one.
     if state.data_key.as_ref().is_some_and(|current_key| current_key.id != id) {
         return Err(Rejection::OtherDataKey);
     }
-    let key = state.data_key.get_or_insert_with(none);
+    let key = state.data_key.get_or_insert_with(empty_key);
     key.copies.insert(node_id.clone(), copy.clone());
     Ok(Vec::new())
 }

@@ -24,8 +24,8 @@ pub(super) fn assign(
         if !app.service_ports().contains(&0) {
             continue;
         }
-        let earlier = state.apps.get(id).map(|r| r.app.service_ports()).unwrap_or_default();
-        keep_earlier(Arc::make_mut(app), &earlier);
+        let previous = state.apps.get(id).map(|r| r.app.service_ports()).unwrap_or_default();
+        retain_previous_ports(Arc::make_mut(app), &previous);
     }
     let requested = changed.values().flatten().flat_map(|app| app.service_ports());
     if !requested.clone().any(|port| port == 0) {
@@ -46,11 +46,11 @@ pub(super) fn assign(
     Ok(())
 }
 
-fn keep_earlier(app: &mut App, earlier: &[u16]) {
+fn retain_previous_ports(app: &mut App, previous: &[u16]) {
     let mut used: BTreeSet<u16> = app.service_ports().into_iter().collect();
-    for (port, earlier) in service_port_fields(app).into_iter().zip(earlier) {
-        if *port == 0 && used.insert(*earlier) {
-            *port = *earlier;
+    for (port, previous) in service_port_fields(app).into_iter().zip(previous) {
+        if *port == 0 && used.insert(*previous) {
+            *port = *previous;
         }
     }
 }

@@ -131,7 +131,7 @@ fn handle_exit(
     instance.since = now;
     instance.incarnation = instance.incarnation.saturating_add(1);
     if !instance.owner.is_app() {
-        return events.extend(runs::task_ended(state, id, task, status));
+        return events.extend(runs::task_terminated(state, id, task, status));
     }
     let (app_id, version, goal) = (instance.app_id.clone(), instance.version, instance.goal);
     record_failure(state, id, task, status);
@@ -142,14 +142,14 @@ fn handle_exit(
     };
     // An old configuration is relaunched only while its restart step is still pending, or while it
     // is the stable version of a rollout.
-    let kept_up = stable.is_some_and(|stable| record.same_config(version, stable));
-    let outdated = !record.is_current(version) && !later_restart && !kept_up;
+    let is_stable = stable.is_some_and(|stable| record.same_config(version, stable));
+    let outdated = !record.is_current(version) && !later_restart && !is_stable;
     let Some(app) = record.at_version(version).filter(|_| goal == Goal::Running && !outdated)
     else {
         return instances::retire(state, id, events);
     };
     if task.state.delays_launch() {
-        let (strategy, is_stable_version) = (app.backoff, kept_up && !record.is_current(version));
+        let (strategy, is_stable_version) = (app.backoff, is_stable && !record.is_current(version));
         delay_launch(state, &app_id, &strategy, is_stable_version);
     }
 }

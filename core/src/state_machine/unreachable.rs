@@ -15,8 +15,8 @@ pub(super) fn set_reachable(
         state.agents.get_mut(agent_id).ok_or_else(|| Rejection::AgentUnknown(agent_id.clone()))?;
     // In state written by older versions, an agent may be unreachable without a recorded start
     // time.
-    let counted = state.unreachable_since.contains_key(agent_id);
-    if agent.reachable == reachable && counted != reachable {
+    let has_timestamp = state.unreachable_since.contains_key(agent_id);
+    if agent.reachable == reachable && has_timestamp != reachable {
         return Ok(Vec::new());
     }
     agent.reachable = reachable;

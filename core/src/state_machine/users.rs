@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn users_and_tokens_come_change_and_go() {
         let mut state = State { now: Time(10), ..State::default() };
-        let mut act = |name: &str, what: UserChange| change(&mut state, name, &what).map(drop);
+        let mut act =
+            |name: &str, user_change: UserChange| change(&mut state, name, &user_change).map(drop);
         let token = |expires_at| UserToken { sha256: "ab".into(), created_at: Time(1), expires_at };
         let put = |password: Option<&str>| UserChange::Put {
             password: password.map(str::to_string),
@@ -93,7 +94,8 @@ mod tests {
         let joe = &state.users["joe"];
         assert_eq!((joe.password.as_deref(), joe.version), (Some("hash"), 4));
         assert_eq!(joe.tokens.keys().collect::<Vec<_>>(), ["ci"]);
-        let mut act = |name: &str, what: UserChange| change(&mut state, name, &what).map(drop);
+        let mut act =
+            |name: &str, user_change: UserChange| change(&mut state, name, &user_change).map(drop);
         for number in 1..USERS_MAX {
             assert_eq!(act(&number.to_string(), put(None)), Ok(()));
         }

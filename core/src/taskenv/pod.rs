@@ -122,9 +122,9 @@ fn environment(
     env.extend(resource_variables("MARATHON_CONTAINER", &container.resources));
     for (_, endpoint, host_port) in pod.allocated(&task.ports) {
         let name = variable_name(&endpoint.name);
-        let inside = endpoint.container_port.filter(|port| *port != 0).or(host_port);
+        let container_port = endpoint.container_port.filter(|port| *port != 0).or(host_port);
         env.extend(host_port.map(|port| (format!("EP_HOST_{name}"), port.to_string())));
-        env.extend(inside.map(|port| (format!("EP_CONTAINER_{name}"), port.to_string())));
+        env.extend(container_port.map(|port| (format!("EP_CONTAINER_{name}"), port.to_string())));
     }
     for (name, value) in app.env.iter().chain(&container.environment) {
         match value {
@@ -192,8 +192,9 @@ fn local_volumes(container: &PodContainer, reserved: &[LocalVolume]) -> Vec<Loca
 }
 
 fn shared(pod: &Pod, container: &PodContainer) -> Vec<SharedMount> {
-    let of_pod = |name: &str| pod.volume(name).is_some_and(|v| v.source == VolumeSource::Ephemeral);
-    let mounts = container.volume_mounts.iter().filter(|mount| of_pod(&mount.name));
+    let is_ephemeral =
+        |name: &str| pod.volume(name).is_some_and(|v| v.source == VolumeSource::Ephemeral);
+    let mounts = container.volume_mounts.iter().filter(|mount| is_ephemeral(&mount.name));
     mounts
         .map(|mount| SharedMount {
             volume: mount.name.clone(),

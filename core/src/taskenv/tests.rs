@@ -239,9 +239,9 @@ fn an_assignment_carries_everything() {
 
 #[test]
 fn commands_and_limits() {
-    let of = |app: &App| assignment(app, &instance(app, &[])).expect("it has a task").spec;
+    let spec_of = |app: &App| assignment(app, &instance(app, &[])).expect("it has a task").spec;
     let mut app = base();
-    let spec = of(&app);
+    let spec = spec_of(&app);
     assert_eq!((spec.cpu_limit_milli, spec.mem_limit_bytes), (Some(100), Some(2 * BYTES_PER_MIB)));
     assert_eq!((spec.network, spec.image), (TaskNetwork::Host, None));
     assert_eq!((spec.kill_grace_ms, spec.privileged), (KILL_GRACE_DEFAULT_MS, false));
@@ -249,12 +249,12 @@ fn commands_and_limits() {
         Some(ResourceLimits { cpus: Some(Limit::Unlimited), mem: Some(Limit::At(5)) });
     app.cmd = None;
     app.args = Some(vec!["a".into(), "b".into()]);
-    let spec = of(&app);
+    let spec = spec_of(&app);
     assert_eq!((spec.cpu_limit_milli, spec.mem_limit_bytes), (None, Some(5)));
     assert_eq!(spec.command, TaskCommand::Args(vec!["a".into(), "b".into()]));
     app.args = None;
     app.container = Some(Container { docker: None, ..docker(vec![]) });
-    let spec = of(&app);
+    let spec = spec_of(&app);
     assert_eq!((spec.command, spec.image), (TaskCommand::ImageDefault, None));
 }
 

@@ -133,17 +133,17 @@ pub(super) fn fetch(files: &[Fetch], path: &str, found: &mut Violations) {
 
 fn amounts(app: &App, found: &mut Violations) {
     let limits = app.resource_limits.unwrap_or_default();
-    let holds = |limit: Option<Limit>, request: u64| match limit {
+    let covers_request = |limit: Option<Limit>, request: u64| match limit {
         Some(Limit::At(limit)) => limit >= request,
         Some(Limit::Unlimited) | None => true,
     };
     found.require(
-        holds(limits.cpus, app.resources.cpus_milli),
+        covers_request(limits.cpus, app.resources.cpus_milli),
         "/resourceLimits/cpus",
         "must be greater than or equal to cpus",
     );
     found.require(
-        holds(limits.mem, app.resources.mem_bytes),
+        covers_request(limits.mem, app.resources.mem_bytes),
         "/resourceLimits/mem",
         "must be greater than or equal to mem",
     );

@@ -20,12 +20,12 @@ pub(super) fn one(constraint: &Constraint, path: &str, found: &mut Violations) {
         }
         Operator::Cluster => {}
         Operator::GroupBy => found.require(
-            value.is_none_or(|v| v.is_empty() || is_whole(v)),
+            value.is_none_or(|v| v.is_empty() || is_integer(v)),
             path,
             format!("Value was specified but is not a number: {}", value.unwrap_or("")),
         ),
         Operator::MaxPer => found.require(
-            value.is_some_and(is_whole),
+            value.is_some_and(is_integer),
             path,
             "MAX_PER requires a whole number as its value",
         ),
@@ -51,7 +51,7 @@ pub(super) fn one(constraint: &Constraint, path: &str, found: &mut Violations) {
     }
 }
 
-fn is_whole(text: &str) -> bool {
+fn is_integer(text: &str) -> bool {
     text.parse::<u32>().is_ok()
 }
 

@@ -55,9 +55,9 @@ fn parameters(app: &App, image: &DockerImage, found: &mut Violations) {
             Err(error) => found.add(path, error.to_string()),
             Ok(Parameters { network: Some(network), .. }) => {
                 let app_network = if app.is_host_network() { "host" } else { "bridge" };
-                let same = network == app_network || network == "default";
+                let same_network = network == app_network || network == "default";
                 found.require(
-                    same,
+                    same_network,
                     path,
                     format!(
                         "the app is on the {app_network} network. Set the network in networks \

@@ -93,8 +93,8 @@ impl Violations {
     }
 
     /// Adds a violation unless the rule holds.
-    fn require(&mut self, holds: bool, path: impl Into<String>, message: impl Into<String>) {
-        if !holds {
+    fn require(&mut self, condition: bool, path: impl Into<String>, message: impl Into<String>) {
+        if !condition {
             self.add(path, message);
         }
     }

@@ -4,7 +4,8 @@ use super::{Violations, all_unique};
 use crate::model::{App, ContainerKind, Network};
 
 pub(super) fn check(app: &App, found: &mut Violations) {
-    let count = |want: fn(&Network) -> bool| app.networks.iter().filter(|n| want(n)).count();
+    let count =
+        |predicate: fn(&Network) -> bool| app.networks.iter().filter(|n| predicate(n)).count();
     let hosts = count(|n| matches!(n, Network::Host));
     let bridges = count(|n| matches!(n, Network::Bridge));
     let containers = count(|n| matches!(n, Network::Container { .. }));
@@ -57,11 +58,11 @@ pub(super) fn named(
     path: &str,
     found: &mut Violations,
 ) {
-    let of_container = |network: &'_ Network| match network {
+    let container_network = |network: &'_ Network| match network {
         Network::Container { name, .. } => name.clone(),
         _ => None,
     };
-    let networks: Vec<String> = app.networks.iter().filter_map(of_container).collect();
+    let networks: Vec<String> = app.networks.iter().filter_map(container_network).collect();
     for (k, name) in names.iter().enumerate() {
         found.require(
             networks.contains(name),

@@ -44,9 +44,10 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
     rollout::check(app, &mut common);
     partition::check(app, &mut common);
     found.0.extend(common.0.into_iter().map(|mut violation| {
-        let mapping = POD_FIELD_PATHS.iter().find(|(of_app, _)| violation.path.starts_with(of_app));
-        if let Some((of_app, of_pod)) = mapping {
-            violation.path = format!("{of_pod}{}", &violation.path[of_app.len()..]);
+        let mapping =
+            POD_FIELD_PATHS.iter().find(|(app_path, _)| violation.path.starts_with(app_path));
+        if let Some((app_path, pod_path)) = mapping {
+            violation.path = format!("{pod_path}{}", &violation.path[app_path.len()..]);
         }
         violation
     }));
@@ -69,8 +70,8 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
 }
 
 fn unique(pod: &Pod, found: &mut Violations) {
-    let mut require = |holds, path, what: &str| {
-        found.require(holds, path, format!("{what} must be unique"));
+    let mut require = |condition, path, subject: &str| {
+        found.require(condition, path, format!("{subject} must be unique"));
     };
     let containers = pod.containers.iter().map(|c| c.name.as_str());
     require(all_unique(containers), "/containers", "container names");
@@ -229,28 +230,29 @@ fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violatio
         name,
         format!("must be at most {NAME_CHARS_MAX} characters long"),
     );
-    let (inside, outside) = (format!("{path}/containerPort"), format!("{path}/hostPort"));
+    let (container_port_path, host_port_path) =
+        (format!("{path}/containerPort"), format!("{path}/hostPort"));
     if app.is_host_network() {
         found.require(
             endpoint.container_port.is_none(),
-            inside,
+            container_port_path,
             "is not allowed when using host-mode networking",
         );
         found.require(
             endpoint.host_port.is_some(),
-            outside,
+            host_port_path,
             "is required when using host-mode networking",
         );
         return;
     }
     found.require(
         endpoint.container_port.is_some(),
-        inside,
+        container_port_path,
         "is required when using container-mode networking",
     );
     found.require(
         endpoint.container_port != Some(0) || endpoint.host_port.is_some(),
-        outside,
+        host_port_path,
         "is required when containerPort is 0",
     );
     network::named(app, &endpoint.network_names, endpoint.host_port, path, found);

@@ -5,7 +5,7 @@ use crate::labels::{policy, rollout_options};
 use crate::model::App;
 
 pub(super) fn check(app: &App, found: &mut Violations) {
-    for bad in rollout_options(app).1.into_iter().chain(policy(app).1) {
-        found.add(format!("/labels/{}", bad.label), bad.message);
+    for error in rollout_options(app).1.into_iter().chain(policy(app).1) {
+        found.add(format!("/labels/{}", error.label), error.message);
     }
 }

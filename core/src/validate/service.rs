@@ -12,10 +12,10 @@ pub(super) fn check(app: &App, found: &mut Violations) {
              the app";
         found.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), message);
     }
-    let none = BTreeMap::new();
+    let no_labels = BTreeMap::new();
     let mut labels = |path: String, labels: &BTreeMap<String, String>| {
-        for bad in options(labels, &none).1 {
-            found.add(format!("{path}/labels/{}", bad.label), bad.message);
+        for error in options(labels, &no_labels).1 {
+            found.add(format!("{path}/labels/{}", error.label), error.message);
         }
     };
     labels(String::new(), &app.labels);

@@ -87,8 +87,8 @@ pub(super) fn change(old: &App, new: &App, found: &mut Violations) {
                 |v: &&PodVolume| matches!(v.source, VolumeSource::Persistent { .. });
             pod.volumes.iter().filter(is_persistent).cloned().collect()
         };
-        let same = persistent(old) == persistent(new);
-        found.require(same, "/volumes", "Persistent volumes can not be changed!");
+        let unchanged = persistent(old) == persistent(new);
+        found.require(unchanged, "/volumes", "Persistent volumes can not be changed!");
     }
     let persistent = |app: &App| -> Vec<Volume> {
         let volumes = app.container.iter().flat_map(|c| c.volumes.iter());

@@ -27,7 +27,7 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     else {
         return;
     };
-    let inside = format!("{path}/containerPath");
+    let field_path = format!("{path}/containerPath");
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
     let parts = match container_path.strip_prefix('/') {
         // With an image, any path is allowed. A command without an image sees the host's file
@@ -36,18 +36,18 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
         _ => {
             let message =
                 "value must not contain \"/\", except at the beginning of a path in an image";
-            found.require(!container_path.contains('/'), &inside, message);
+            found.require(!container_path.contains('/'), &field_path, message);
             container_path
         }
     };
     found.require(
         !parts.split('/').any(|part| matches!(part, "" | "." | "..")),
-        &inside,
+        &field_path,
         "must not be empty or contain empty, '.' or '..' segments",
     );
     found.require(
         !container_path.contains(char::is_control),
-        &inside,
+        &field_path,
         "must not contain control characters",
     );
     let slashes = container_path.matches('/').count() * VOLUME_SLASH_BYTES;
@@ -55,7 +55,7 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     let longest = VOLUME_ID_BYTES_MAX.saturating_sub(overhead);
     found.require(
         container_path.len() <= longest,
-        &inside,
+        &field_path,
         format!("must be at most {longest} bytes long for this app id"),
     );
     found.require(*mode == VolumeMode::ReadWrite, format!("{path}/mode"), "must be equal to RW");

@@ -64,10 +64,11 @@ fn settings_override_agent_attributes_and_survive_reregistration() {
     let unknown =
         Command::ChangeAgent { agent_id: AgentId::new("n9"), change: agent_change(&[], None) };
     assert_eq!(bench.apply(unknown), Err(Rejection::AgentUnknown(AgentId::new("n9"))));
-    let many: Vec<String> = (0..=AGENT_SETTINGS_MAX).map(|n| format!("a{n}")).collect();
-    let many: Vec<(&str, Option<&str>)> = many.iter().map(|n| (n.as_str(), Some("x"))).collect();
+    let too_many: Vec<String> = (0..=AGENT_SETTINGS_MAX).map(|n| format!("a{n}")).collect();
+    let too_many: Vec<(&str, Option<&str>)> =
+        too_many.iter().map(|n| (n.as_str(), Some("x"))).collect();
     let result =
-        bench.apply(Command::ChangeAgent { agent_id: id, change: agent_change(&many, None) });
+        bench.apply(Command::ChangeAgent { agent_id: id, change: agent_change(&too_many, None) });
     assert_eq!(result, Err(Rejection::AgentSettingsFull { max: AGENT_SETTINGS_MAX }));
 }
 
@@ -116,10 +117,10 @@ fn a_misplaced_task_stops_after_its_replacement_is_ready() {
 fn a_misplaced_task_stays_if_no_other_agent_fits() {
     let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 10)]);
     change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
-    let mut single = on_rack(1);
-    single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
-    single.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
-    bench.create(single);
+    let mut singleton = on_rack(1);
+    singleton.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
+    singleton.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
+    bench.create(singleton);
     bench.finish();
     change(&mut bench, "n1", agent_change(&[("rack", None)], None));
     change(&mut bench, "n2", agent_change(&[("rack", Some("r1"))], None));
@@ -212,15 +213,15 @@ proptest! {
                     let value = (*rack > 0).then(|| format!("r{rack}"));
                     change(&mut bench, NAMES[*at], agent_change(&[("rack", value.as_deref())], None));
                 }
-                Action::Role(at, other) => {
-                    let roles: &[&str] = if *other { &["other"] } else { &[] };
+                Action::Role(at, other_role) => {
+                    let roles: &[&str] = if *other_role { &["other"] } else { &[] };
                     change(&mut bench, NAMES[*at], agent_change(&[], Some(roles)));
                 }
                 Action::Deploy => bench.settle_with(|before, command, after| {
                     if matches!(command, Command::Decommission { .. }) {
-                        let (had, have) = (working(before), working(after));
-                        assert!(have >= min.min(had), "{had} -> {have}, at least {min}");
-                        assert!(have + 1 >= had.min(count as usize), "more than one at a time");
+                        let (had, working_after) = (working(before), working(after));
+                        assert!(working_after >= min.min(had), "{had} -> {working_after}, at least {min}");
+                        assert!(working_after + 1 >= had.min(count as usize), "more than one at a time");
                     }
                 }),
                 Action::Place => drop(bench.place()),

@@ -104,11 +104,11 @@ fn versions_distinguish_scaling_from_configuration_changes() {
 
     // The same definition again changes nothing, but still gives a deployment that succeeds.
     bench.events.clear();
-    let same = bench.update(changed);
+    let noop_id = bench.update(changed);
     assert_eq!(stamps(&bench).0, restarted);
     assert!(matches!(
         &bench.events[..],
-        [Event::DeploymentStarted { .. }, Event::DeploymentFinished { id, .. }] if *id == same
+        [Event::DeploymentStarted { .. }, Event::DeploymentFinished { id, .. }] if *id == noop_id
     ));
 }
 
@@ -197,11 +197,11 @@ fn service_ports_are_allocated_stable_and_unique() {
     bench.create(bridged);
     assert_eq!(ports(&bench, "/c"), [10_004]);
 
-    let full: Vec<u16> = vec![0; 10_000];
+    let too_many: Vec<u16> = vec![0; 10_000];
     bench.finish();
     let before = bench.state.apps.clone();
     assert!(matches!(
-        bench.change(vec![AppChange::Create(host("/full", &full))], false),
+        bench.change(vec![AppChange::Create(host("/full", &too_many))], false),
         Err(Rejection::ServicePortsExhausted { begin: 10_000, end: 20_000 })
     ));
     assert_eq!(bench.state.apps, before);

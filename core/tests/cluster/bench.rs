@@ -82,7 +82,7 @@ pub fn resident(id: &str, instances: u32, size_mib: u64) -> App {
 }
 
 /// A pod of two containers, a tenth of a core each, the first of which may have a health check.
-pub fn pod(id: &str, instances: u32, line: &str, checked: bool) -> App {
+pub fn pod(id: &str, instances: u32, line: &str, has_check: bool) -> App {
     let base = app(id, instances);
     let check = PodHealthCheck {
         probe: PodProbe::Exec { command: PodCommand::Shell("true".into()) },
@@ -110,7 +110,7 @@ pub fn pod(id: &str, instances: u32, line: &str, checked: bool) -> App {
         tty: None,
         linux_info: None,
     };
-    let containers = vec![container("one", checked.then_some(check)), container("two", None)];
+    let containers = vec![container("one", has_check.then_some(check)), container("two", None)];
     let pod = Pod { containers, volumes: Vec::new() };
     App { cmd: None, resources: pod.resources(), pod: Some(pod), ..base }
 }
@@ -239,10 +239,10 @@ impl TestCluster {
 
     /// Promote all versions that wait for promotion.
     pub fn promote_all(&mut self) {
-        let waits =
+        let is_waiting =
             |d: &&Arc<Deployment>| d.rollouts.values().any(|r| r.phase == RolloutPhase::Waiting);
         let waiting: Vec<DeploymentId> =
-            self.state.deployments.values().filter(waits).map(|d| d.id.clone()).collect();
+            self.state.deployments.values().filter(is_waiting).map(|d| d.id.clone()).collect();
         for id in waiting {
             let _ = self.apply(Command::Promote { id });
         }
@@ -253,10 +253,10 @@ impl TestCluster {
         let mut commands = Vec::new();
         let now = Time(self.clock);
         for deployment in self.state.deployments.values() {
-            if let Some(back) =
+            if let Some(rollback) =
                 deploy::roll_back_overdue(deployment, &self.state, now, &mut self.ids)
             {
-                commands.push(back);
+                commands.push(rollback);
                 continue;
             }
             let advance = deploy::advance(deployment, &self.state, now, &mut self.ids);
@@ -269,7 +269,7 @@ impl TestCluster {
             &|_| true,
         ));
         commands.extend(deploy::expired(&self.state, now));
-        commands.extend(deploy::end_rebalance(&self.state, now));
+        commands.extend(deploy::cancel_rebalance(&self.state, now));
         if self.rebalances {
             commands.extend(deploy::rebalance(&self.state, now));
         }

@@ -129,9 +129,9 @@ fn a_drained_agent_keeps_tasks_that_use_its_devices() {
     let agent_id = AgentId::new("n1");
     bench.must(Command::Drain { agent_id: agent_id.clone() });
     bench.settle();
-    let left = deploy::remaining_tasks(&bench.state, &agent_id);
-    assert_eq!((left.len(), &left[0].status), (1, &DrainStatus::Device));
-    assert!(!left[0].status.leaves_unaided());
+    let remaining = deploy::remaining_tasks(&bench.state, &agent_id);
+    assert_eq!((remaining.len(), &remaining[0].status), (1, &DrainStatus::Device));
+    assert!(!remaining[0].status.leaves_automatically());
 }
 
 fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {
@@ -150,11 +150,11 @@ fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {
 fn servable(requests: &[String], free: &[OfferedDevice]) -> bool {
     let Some((first, rest)) = requests.split_first() else { return true };
     free.iter().enumerate().filter(|(_, device)| device.ids.contains(first)).any(|(at, device)| {
-        let mut left = free.to_vec();
+        let mut remaining = free.to_vec();
         if !device.shared {
-            left.remove(at);
+            remaining.remove(at);
         }
-        servable(rest, &left)
+        servable(rest, &remaining)
     })
 }
 

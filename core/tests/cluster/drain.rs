@@ -37,7 +37,7 @@ fn working(state: &State, id: &str) -> u32 {
 fn stays(bench: &TestCluster, agent: &str) -> Vec<DrainStatus> {
     deploy::remaining_tasks(&bench.state, &AgentId::new(agent))
         .into_iter()
-        .map(|left| left.status)
+        .map(|remaining| remaining.status)
         .collect()
 }
 
@@ -91,11 +91,11 @@ fn a_drained_agent_rejects_tasks_with_a_reason() {
 fn the_upgrade_strategy_limits_concurrent_migrations() {
     // (min, over, tasks stopped, instances added) in the first pass, for 6 instances with 2 on n1
     let half = PPM / 2;
-    for (min, over, stopped, added) in
+    for (min, max_over, stopped, added) in
         [(PPM, 0, 0, 1), (PPM, PPM, 0, 2), (half, 0, 2, 0), (half, half, 2, 2), (0, 0, 2, 0)]
     {
         let mut bench = three();
-        bench.create(bounded("/a", 6, min, over));
+        bench.create(bounded("/a", 6, min, max_over));
         bench.finish();
         assert_eq!(hosts(&bench, "/a"), ["n1", "n1", "n2", "n2", "n3", "n3"]);
         drain(&mut bench, "n1");
@@ -106,7 +106,7 @@ fn the_upgrade_strategy_limits_concurrent_migrations() {
         };
         let first: Vec<_> = bench.deployer().iter().map(ids).collect();
         let sum = first.iter().fold((0, 0), |(a, b), (c, d)| (a + c, b + d));
-        assert_eq!(sum, (stopped, added), "{min} {over}");
+        assert_eq!(sum, (stopped, added), "{min} {max_over}");
         bench.finish();
         assert_eq!(hosts(&bench, "/a"), ["n2", "n2", "n2", "n3", "n3", "n3"]);
         assert_eq!(stays(&bench, "n1"), []);
@@ -116,7 +116,7 @@ fn the_upgrade_strategy_limits_concurrent_migrations() {
 #[test]
 fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() {
     let mut bench = TestCluster::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 16)]);
-    let single = |id: &str| {
+    let singleton = |id: &str| {
         let mut app = app(id, 1);
         app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
         app
@@ -128,7 +128,7 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
                 operator: Operator::Unlike,
                 value: Some("n3".into()),
             }],
-            ..single(id)
+            ..singleton(id)
         });
     }
     // Both tasks are on n1, because n2 is unreachable.
@@ -167,7 +167,7 @@ fn resident_and_unplaceable_tasks_stay() {
     assert_eq!(statuses[0], DrainStatus::Data);
     let DrainStatus::NoCapacity(agents) = &statuses[1] else { panic!("{statuses:?}") };
     assert_eq!(agents[0].1[0].as_str(), "AgentMaintenance");
-    assert!(statuses.iter().all(|stay| !stay.leaves_unaided()));
+    assert!(statuses.iter().all(|status| !status.leaves_automatically()));
     // Different rules apply to the tasks of an unreachable agent.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
     assert_eq!(stays(&bench, "n1"), [DrainStatus::Data, DrainStatus::Unreachable]);
@@ -191,7 +191,7 @@ fn constraints_fixed_ports_and_pods_move_too() {
         name: None,
         labels: <_>::default(),
     }];
-    let moved = |definition: App, agents: &[&str]| {
+    let count_migrated = |definition: App, agents: &[&str]| {
         let id = definition.id.0.clone();
         let agents = agents.iter().map(|name| agent(name, 2000, 400)).collect();
         let mut bench = TestCluster::with(agents);
@@ -206,11 +206,11 @@ fn constraints_fixed_ports_and_pods_move_too() {
         hosts.len()
     };
     // The group whose agents are drained must not prevent the other group from growing.
-    assert_eq!(moved(group_by, &["n1", "n2"]), 4);
-    assert_eq!(moved(unique, &["n1", "n2", "n3"]), 2);
-    assert_eq!(moved(cluster, &["n1", "n2"]), 3);
-    assert_eq!(moved(fixed.clone(), &["n1", "n2", "n3"]), 2);
-    assert_eq!(moved(pod("/p", 2, "sleep 1000", true), &["n1", "n2"]), 2);
+    assert_eq!(count_migrated(group_by, &["n1", "n2"]), 4);
+    assert_eq!(count_migrated(unique, &["n1", "n2", "n3"]), 2);
+    assert_eq!(count_migrated(cluster, &["n1", "n2"]), 3);
+    assert_eq!(count_migrated(fixed.clone(), &["n1", "n2", "n3"]), 2);
+    assert_eq!(count_migrated(pod("/p", 2, "sleep 1000", true), &["n1", "n2"]), 2);
     // A task stays if its fixed port is taken on all other agents.
     let mut bench = TestCluster::with(vec![agent("n1", 2000, 400), agent("n2", 2000, 400)]);
     bench.create(fixed);
@@ -293,7 +293,7 @@ fn both_versions_of_a_cancelled_deployment_migrate() {
     assert!(before.0 == 6 && before.1 < 6, "{before:?}");
     for name in ["n1", "n2"] {
         drain(&mut bench, name);
-        assert!(stays(&bench, name).iter().all(DrainStatus::leaves_unaided));
+        assert!(stays(&bench, name).iter().all(DrainStatus::leaves_automatically));
         bench.finish();
         assert_eq!(stays(&bench, name), []);
         undrain(&mut bench, name);
@@ -394,15 +394,15 @@ proptest! {
         count in 1..6u32,
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
         over_ppm in prop_oneof![Just(0), Just(PPM / 2), Just(PPM)],
-        single in any::<bool>(),
+        has_singleton in any::<bool>(),
         actions in prop::collection::vec(action(), 0..80),
     ) {
         let mut bench = TestCluster::with(NAMES.map(|name| agent(name, 1200, 4096)).to_vec());
-        let mut only = app("/s", 1);
-        only.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
+        let mut singleton = app("/s", 1);
+        singleton.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
         bench.create(bounded("/a", count, min_ppm, over_ppm));
-        if single {
-            bench.create(only);
+        if has_singleton {
+            bench.create(singleton);
         }
         bench.finish();
         for step in &actions {
@@ -414,8 +414,8 @@ proptest! {
                     let app = &after.apps[&AppId::new("/a")].app;
                     let (min, max) = capacity_bounds(app);
                     if matches!(command, Command::Decommission { .. }) {
-                        let (had, have) = (working(before, "/a"), working(after, "/a"));
-                        assert!(have >= min.min(had), "{had} -> {have}, at least {min}");
+                        let (had, working_after) = (working(before, "/a"), working(after, "/a"));
+                        assert!(working_after >= min.min(had), "{had} -> {working_after}, at least {min}");
                     }
                     let app_id = AppId::new("/a");
                     if let (Command::AddInstances { app_id: grown, .. }, true) =
@@ -445,8 +445,8 @@ proptest! {
                     let _ = bench.change(vec![AppChange::Update(app)], false);
                 }
             }
-            let only = bench.instances("/s");
-            prop_assert!(only.iter().filter(|i| i.task.is_some()).count() <= 1, "never two");
+            let singleton = bench.instances("/s");
+            prop_assert!(singleton.iter().filter(|i| i.task.is_some()).count() <= 1, "never two");
         }
         undrain(&mut bench, "n3");
         bench.finish();
@@ -454,6 +454,6 @@ proptest! {
             prop_assert!(!bench.state.is_draining(&task.agent_id));
             prop_assert_eq!(&task.misplaced, &None);
         }
-        prop_assert_eq!(bench.instances("/s").len(), usize::from(single));
+        prop_assert_eq!(bench.instances("/s").len(), usize::from(has_singleton));
     }
 }

@@ -163,7 +163,7 @@ fn rule() -> impl proptest::strategy::Strategy<Value = Constraint> {
 fn place(bench: &mut TestCluster) {
     let before = bench.state.clone();
     let decisions = bench.place().decisions;
-    let mut placed: Vec<(Time, u64, TaskPlace)> = Vec::new();
+    let mut placed: Vec<(Time, u64, TaskPlacement)> = Vec::new();
     let spot = |id: &AgentId| {
         let agent = &before.agents[id];
         (agent.name.clone(), agent.attributes.clone())
@@ -179,7 +179,7 @@ fn place(bench: &mut TestCluster) {
         let instance = &before.instances[&decision.instance_id];
         let app = before.app_of(instance).expect("its definition");
         let instance_config = config(instance);
-        let alike: Vec<TaskPlace> = placed
+        let alike: Vec<TaskPlacement> = placed
             .iter()
             .filter(|(c, _, _)| *c == instance_config)
             .map(|(_, _, p)| p.clone())
@@ -215,11 +215,11 @@ proptest! {
         let mut v1 = version("/a", counts.0, "one");
         v1.constraints = rules;
         bench.create(v1.clone());
-        let mut two = App { cmd: Some("two".into()), instances: counts.1, ..v1 };
-        two.labels = label.into_iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let mut v2 = App { cmd: Some("two".into()), instances: counts.1, ..v1 };
+        v2.labels = label.into_iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
         for (at, (nth, killed)) in exits.iter().enumerate() {
             if at == 5 {
-                bench.change(vec![AppChange::Update(two.clone())], true).expect("updates");
+                bench.change(vec![AppChange::Update(v2.clone())], true).expect("updates");
             }
             if at == 15 && intervene {
                 bench.promote_all();

@@ -101,8 +101,8 @@ fn group_changes_are_rejected_atomically() {
     }
 }
 
-fn dependent(id: &str, on: &str) -> AppChange {
-    AppChange::Update(App { dependencies: ids(&[on]), ..app(id, 1) })
+fn dependent(id: &str, dependency: &str) -> AppChange {
+    AppChange::Update(App { dependencies: ids(&[dependency]), ..app(id, 1) })
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn removing_a_group_removes_its_contents() {
     assert_eq!(groups(&bench), "/ /k");
     assert_eq!(bench.state.apps.len(), 2);
     // A group that one change removes and defines again is new.
-    let again = vec![GroupChange::Remove(gid("/k")), create("/k")];
-    change(&mut bench, again, vec![new("/k/m")]).expect("replaced");
+    let recreate = vec![GroupChange::Remove(gid("/k")), create("/k")];
+    change(&mut bench, recreate, vec![new("/k/m")]).expect("replaced");
     bench.finish();
     assert!(bench.state.apps.keys().map(AppId::as_str).eq(["/g-i", "/k/m"]));
     change(&mut bench, vec![GroupChange::Remove(gid("/"))], vec![]).expect("all removed");
@@ -132,12 +132,14 @@ fn unchanged_apps_are_neither_locked_nor_recorded() {
     change(&mut bench, vec![create("/g")], vec![new("/g/a"), new("/g/b")]).expect("created");
     bench.finish();
     let locked = bench.update(app("/g/a", 2));
-    let same = bench.stored("/g/a").app.clone();
+    let stored = bench.stored("/g/a").app.clone();
     let history = bench.state.group_history.len();
     // Service ports written as 0 keep the app's present numbers: nothing changes.
-    let written = App { port_definitions: app("/g/a", 2).port_definitions, ..(*same).clone() };
+    let resubmitted =
+        App { port_definitions: app("/g/a", 2).port_definitions, ..(*stored).clone() };
     let version = bench.state.group(&gid("/g")).expect("there").version;
-    change(&mut bench, vec![put("/g", &[])], vec![AppChange::Update(written)]).expect("no change");
+    change(&mut bench, vec![put("/g", &[])], vec![AppChange::Update(resubmitted)])
+        .expect("no change");
     assert_eq!(bench.state.group(&gid("/g")).expect("there").version, version);
     assert_eq!(bench.state.group_history.len(), history);
     // If one app that changes is locked, the whole change is refused.
@@ -197,11 +199,11 @@ fn enforce_role_is_set_without_a_deployment() {
     bench.create(app("/g/a", 1));
     bench.finish();
     let version = bench.state.group(&gid("/g")).expect("there").version;
-    let switch = |group: &str| Command::EnforceRole { group: gid(group), enforce: true };
+    let enforce_role = |group: &str| Command::EnforceRole { group: gid(group), enforce: true };
     let changed = Event::GroupChanged { group_id: gid("/g"), version };
-    assert_eq!(bench.must(switch("/g")), [changed]);
+    assert_eq!(bench.must(enforce_role("/g")), [changed]);
     assert_eq!(bench.state.groups[&gid("/g")].enforce_role, Some(true));
-    assert_eq!(bench.apply(switch("/no")), Err(Rejection::GroupUnknown(gid("/no"))));
+    assert_eq!(bench.apply(enforce_role("/no")), Err(Rejection::GroupUnknown(gid("/no"))));
     // The setting stays when the group is changed later.
     change(&mut bench, vec![put("/g", &["/x"])], vec![]).expect("put");
     assert_eq!(bench.state.groups[&gid("/g")].enforce_role, Some(true));
@@ -211,7 +213,7 @@ fn enforce_role_is_set_without_a_deployment() {
 #[test]
 fn group_history_is_bounded_and_accurate() {
     let mut bench = bench();
-    let mut past: Vec<(Time, Group)> = Vec::new();
+    let mut history: Vec<(Time, Group)> = Vec::new();
     for round in 0..(GROUP_VERSIONS_MAX + 7) {
         let name = format!("/g/h{}/a", round % 3);
         let exists = bench.state.apps.contains_key(&AppId::new(name.as_str()));
@@ -223,16 +225,16 @@ fn group_history_is_bounded_and_accurate() {
         change(&mut bench, vec![put("/g", &[&format!("/x{}", round % 2)])], changes).expect("done");
         bench.state.deployments.clear();
         let root = bench.state.root();
-        past.push((root.groups[&GroupId::root()].version, root));
+        history.push((root.groups[&GroupId::root()].version, root));
     }
     assert_eq!(bench.state.group_history.len(), GROUP_VERSIONS_MAX as usize);
     let versions = bench.state.group_versions(&GroupId::root());
     assert_eq!(versions.len(), GROUP_VERSIONS_MAX as usize + 1);
     assert!(versions.is_sorted_by(|a, b| a > b), "newest first");
-    for (version, root) in past.iter().rev().take(versions.len()) {
+    for (version, root) in history.iter().rev().take(versions.len()) {
         assert_eq!(bench.state.root_at(*version).as_ref(), Some(root));
     }
-    assert_eq!(bench.state.root_at(past[0].0), None, "too long ago");
+    assert_eq!(bench.state.root_at(history[0].0), None, "too long ago");
     assert_eq!(bench.state.root_at(Time(1)), None);
     let part = bench.state.group_versions(&gid("/g/h0"));
     assert!(part.len() > 10 && part.iter().all(|v| versions.contains(v)), "{part:?}");
@@ -272,7 +274,7 @@ proptest! {
     #[test]
     fn every_tree_is_sound(steps in prop::collection::vec(step(), 1..40)) {
         let mut bench = bench();
-        let mut past: Vec<(Time, Group)> = Vec::new();
+        let mut history: Vec<(Time, Group)> = Vec::new();
         for (kind, at, other, count, change_app) in steps {
             let (path, other) = (PATHS[at], PATHS[other]);
             let groups = match kind {
@@ -309,16 +311,16 @@ proptest! {
                 prop_assert!(parent.is_none_or(|p| root.groups.contains_key(&p)), "{}", id);
             }
             let version = root.groups[&GroupId::root()].version;
-            past.retain(|(recorded, _)| *recorded != version);
-            past.push((version, root));
+            history.retain(|(recorded, _)| *recorded != version);
+            history.push((version, root));
         }
-        for (version, root) in &past {
+        for (version, root) in &history {
             let recorded = bench.state.root_at(*version);
             prop_assert_eq!(recorded.as_ref(), Some(root));
         }
         let bytes = serde_cbor::to_vec(&bench.state).expect("encodes");
-        let read: State = serde_cbor::from_slice(&bytes).expect("decodes");
-        prop_assert!(read == bench.state);
+        let decoded: State = serde_cbor::from_slice(&bytes).expect("decodes");
+        prop_assert!(decoded == bench.state);
     }
 }
 

@@ -129,7 +129,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(nth, state, healthy, skip)| Step::Report { nth, state, healthy, skip }),
         1 => (0..AGENTS.len(), any::<bool>())
             .prop_map(|(agent, reachable)| Step::Reachable { agent, reachable }),
-        1 => (0..AGENTS.len(), any::<bool>()).prop_map(|(agent, on)| Step::Drain { agent, on }),
+        1 => (0..AGENTS.len(), any::<bool>()).prop_map(|(agent, draining)| Step::Drain { agent, on: draining }),
         1 => n().prop_map(Step::Rebalance),
         1 => (0..APPS.len()).prop_map(Step::Reset),
         2 => (0..APPS.len(), 1..5u8).prop_map(|(app, instances)| Step::Scale { app, instances }),
@@ -349,8 +349,8 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
         prop_assert!(state.instances_of(id).next().is_some());
     }
     for (id, record) in &state.apps {
-        let below = format!("{id}/");
-        prop_assert!(!state.apps.keys().any(|other| other.0.starts_with(&below)));
+        let prefix = format!("{id}/");
+        prop_assert!(!state.apps.keys().any(|other| other.0.starts_with(&prefix)));
         prop_assert!(record.versions.iter().all(|v| v.version < record.app.version));
         prop_assert!(record.app.last_scaling <= record.app.version);
         prop_assert!(record.app.last_config_change <= record.app.version);
@@ -430,8 +430,10 @@ fn check_no_volume_is_lost(
         prop_assert!(reservation.volumes.iter().all(|v| released.contains_key(&v.id)));
     }
     for (agent, volumes) in &before.released_volumes {
-        let left = after.released_volumes.get(agent);
-        let deleted = volumes.keys().filter(|id| left.is_none_or(|left| !left.contains_key(*id)));
+        let remaining = after.released_volumes.get(agent);
+        let deleted = volumes
+            .keys()
+            .filter(|id| remaining.is_none_or(|remaining| !remaining.contains_key(*id)));
         removed.extend(deleted.cloned());
     }
     for volume in now.values().flat_map(|r| &r.volumes) {

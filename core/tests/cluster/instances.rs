@@ -67,9 +67,9 @@ fn a_cluster_is_bootstrapped_once() {
         previous: vec![],
         rotation_due: false,
     };
-    let found = Command::Bootstrap { cluster, bootstrap_node };
-    bench.must(found.clone());
-    assert_eq!(bench.apply(found), Err(Rejection::AlreadyBootstrapped));
+    let bootstrap = Command::Bootstrap { cluster, bootstrap_node };
+    bench.must(bootstrap.clone());
+    assert_eq!(bench.apply(bootstrap), Err(Rejection::AlreadyBootstrapped));
     bench.must(rotate);
     let digest = bench.state.cluster.as_ref().map(|c| c.join_secret_sha256.as_str());
     assert_eq!(digest, Some("new"));
@@ -297,9 +297,9 @@ fn decommissioning_ends_instances() {
 
 #[test]
 fn a_singleton_waits_for_its_predecessor_to_exit() {
-    let mut single = app("/a", 1);
-    single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
-    let mut bench = deployed(single);
+    let mut singleton = app("/a", 1);
+    singleton.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
+    let mut bench = deployed(singleton);
     bench.finish();
     let running = only(&bench, "/a").id;
     bench.must(Command::Decommission { ids: vec![running.clone()] });
@@ -376,9 +376,9 @@ fn an_agent_with_overcommitted_disk_accepts_tasks_that_need_no_disk() {
     bench.create(app("/none", 1));
     bench.finish();
     assert!(bench.instances("/none")[0].task.is_some());
-    let mut some = app("/some", 1);
-    some.resources.disk_bytes = 1;
-    bench.create(some);
+    let mut with_disk = app("/some", 1);
+    with_disk.resources.disk_bytes = 1;
+    bench.create(with_disk);
     bench.settle();
     assert_eq!(bench.place().decisions, []);
 }

@@ -21,8 +21,8 @@ fn parents(names: &[&str]) -> Trigger {
 
 /// Returns a job that runs every hour.
 fn hourly(job: &str) -> Job {
-    let read = jobs::parse("R/1970-01-01T01:00:00Z/PT1H", "", Time(0)).expect("a schedule");
-    Job::new(name(job), Trigger::Schedule(read), app("/x", 1))
+    let schedule = jobs::parse("R/1970-01-01T01:00:00Z/PT1H", "", Time(0)).expect("a schedule");
+    Job::new(name(job), Trigger::Schedule(schedule), app("/x", 1))
 }
 
 fn cluster() -> TestCluster {
@@ -35,13 +35,13 @@ fn put(bench: &mut TestCluster, job: Job) -> Result<(), Rejection> {
     put_times(bench, job, None)
 }
 
-fn put_times(bench: &mut TestCluster, job: Job, left: Option<u32>) -> Result<(), Rejection> {
+fn put_times(bench: &mut TestCluster, job: Job, remaining: Option<u32>) -> Result<(), Rejection> {
     let next = match &job.trigger {
         Trigger::Schedule(schedule) => schedule.next_after(Time(bench.clock)),
         _ => None,
     };
     let counts = RunCounts::default();
-    bench.apply(Command::PutJob { job: Box::new(job), next, left, counts })?;
+    bench.apply(Command::PutJob { job: Box::new(job), next, left: remaining, counts })?;
     Ok(())
 }
 
@@ -64,7 +64,7 @@ fn run_job_loop(bench: &mut TestCluster) -> usize {
     }
 }
 
-fn end_all(bench: &mut TestCluster, state: TaskState) {
+fn terminate_all(bench: &mut TestCluster, state: TaskState) {
     bench.place();
     let ids: Vec<InstanceId> = bench.state.instances.keys().cloned().collect();
     for id in ids {
@@ -99,7 +99,7 @@ fn a_due_time_starts_one_run_even_with_two_leaders() {
         bench.must(command.clone());
     }
     assert_eq!(active(&bench, "a"), 1);
-    end_all(&mut bench, TaskState::Finished);
+    terminate_all(&mut bench, TaskState::Finished);
     assert_eq!((counts(&bench, "a").successes, active(&bench, "a")), (1, 0));
     let run = &bench.state.jobs[&name("a")].runs[0];
     assert_eq!((run.due, run.tries, run.cause), (Time(11 * HOUR), 1, Cause::Schedule));
@@ -123,7 +123,7 @@ fn missed_starts_are_skipped_made_up_at_once_or_one_by_one() {
         while run_job_loop(&mut bench) > 0 {
             assert_eq!(active(&bench, "a"), usize::from(missed != MissedRunPolicy::Skip));
             started += active(&bench, "a") as u64;
-            end_all(&mut bench, TaskState::Finished);
+            terminate_all(&mut bench, TaskState::Finished);
         }
         assert_eq!((started, counts(&bench, "a").skipped), (runs, skipped), "{missed:?}");
         let next = Some(Time((10 + jump + 1) * HOUR));
@@ -147,13 +147,13 @@ fn repeats_are_counted_at_their_start_and_by_the_schedule_only() {
     let mut bench = cluster();
     put_times(&mut bench, hourly("a"), Some(2)).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
-    end_all(&mut bench, TaskState::Finished);
-    for left in [1, 0] {
+    terminate_all(&mut bench, TaskState::Finished);
+    for remaining in [1, 0] {
         assert!(!bench.state.jobs[&name("a")].job.disabled);
         bench.clock += HOUR;
         run_job_loop(&mut bench);
-        assert_eq!(bench.state.jobs[&name("a")].left, Some(left));
-        end_all(&mut bench, TaskState::Finished);
+        assert_eq!(bench.state.jobs[&name("a")].left, Some(remaining));
+        terminate_all(&mut bench, TaskState::Finished);
     }
     let record = &bench.state.jobs[&name("a")];
     assert_eq!((record.next, record.job.disabled, record.counts.successes), (None, true, 3));
@@ -164,7 +164,7 @@ fn a_failed_run_is_retried_up_to_the_limit() {
     let mut bench = cluster();
     put(&mut bench, Job { retries: 2, ..hourly("a") }).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
-    for tries in 1..=3 {
+    for attempt_number in 1..=3 {
         let placed = bench.place();
         assert_eq!(placed.decisions.len(), 1);
         let id = placed.decisions[0].instance_id.clone();
@@ -172,9 +172,9 @@ fn a_failed_run_is_retried_up_to_the_limit() {
         let assignments = taskenv::assignments_on(&bench.state, &agent_id);
         assert_eq!(
             assignments[0].spec.disconnect.after_end,
-            ExitPolicy::Retry { times: 3 - tries }
+            ExitPolicy::Retry { times: 3 - attempt_number }
         );
-        let attempt = ("CHRONOS_JOB_RUN_ATTEMPT".to_string(), (tries - 1).to_string());
+        let attempt = ("CHRONOS_JOB_RUN_ATTEMPT".to_string(), (attempt_number - 1).to_string());
         assert!(assignments[0].spec.env.contains(&attempt), "{:?}", assignments[0].spec.env);
         bench.report(&id, TaskState::Failed, None);
         assert!(bench.place().decisions.is_empty(), "there is a delay");
@@ -198,7 +198,7 @@ fn a_run_on_an_unreachable_node_is_repeated_only_with_retries() {
         assert_eq!(active(&bench, "a"), 1, "it may come back");
         bench.clock += HOUR;
         bench.settle();
-        end_all(&mut bench, TaskState::Finished);
+        terminate_all(&mut bench, TaskState::Finished);
         assert_eq!(outcomes(&bench, "a"), expected);
         assert!(taskenv::assignments_on(&bench.state, &placed.agent_id).is_empty());
     }
@@ -219,7 +219,7 @@ fn a_job_that_allows_one_run_lets_one_more_wait() {
         (runs.len(), runs.iter().filter(|run| run.task.is_some()).count())
     };
     assert_eq!((placed(&bench, "a"), placed(&bench, "b")), ((2, 1), (3, 3)));
-    end_all(&mut bench, TaskState::Finished);
+    terminate_all(&mut bench, TaskState::Finished);
     bench.place();
     assert_eq!(placed(&bench, "a"), (1, 1));
 }
@@ -230,11 +230,12 @@ fn jobs_start_after_the_last_of_their_parents() {
     for job in ["a", "b"] {
         put(&mut bench, hourly(job)).expect("it is made");
     }
-    let child = |job: &str, of: &[&str]| Job { trigger: parents(of), ..hourly(job) };
+    let child =
+        |job: &str, parent_names: &[&str]| Job { trigger: parents(parent_names), ..hourly(job) };
     put(&mut bench, child("c", &["a", "b"])).expect("it is made");
     let run = |bench: &mut TestCluster, job, state| {
         bench.must(Command::RunJob { name: name(job), app: None });
-        end_all(bench, state);
+        terminate_all(bench, state);
     };
     run(&mut bench, "a", TaskState::Finished);
     run(&mut bench, "a", TaskState::Finished);
@@ -242,7 +243,7 @@ fn jobs_start_after_the_last_of_their_parents() {
     assert_eq!(active(&bench, "c"), 0);
     run(&mut bench, "b", TaskState::Finished);
     assert_eq!(active(&bench, "c"), 1);
-    end_all(&mut bench, TaskState::Finished);
+    terminate_all(&mut bench, TaskState::Finished);
     // Both parents must succeed again. A failure with softError counts, and so does a manual
     // success.
     run(&mut bench, "a", TaskState::Finished);
@@ -250,7 +251,7 @@ fn jobs_start_after_the_last_of_their_parents() {
     put(&mut bench, Job { soft_error: true, ..hourly("b") }).expect("it is changed");
     run(&mut bench, "b", TaskState::Failed);
     assert_eq!(active(&bench, "c"), 1);
-    end_all(&mut bench, TaskState::Finished);
+    terminate_all(&mut bench, TaskState::Finished);
     bench.must(Command::SucceedJob { name: name("a") });
     bench.must(Command::SucceedJob { name: name("b") });
     assert_eq!(active(&bench, "c"), 1);
@@ -277,7 +278,7 @@ fn children_of_a_removed_job_get_its_parents_or_its_schedule() {
     let goals: BTreeSet<bool> =
         bench.state.instances.values().map(|instance| instance.goal == Goal::Running).collect();
     assert_eq!(goals, [false].into(), "its run is stopped");
-    end_all(&mut bench, TaskState::Killed);
+    terminate_all(&mut bench, TaskState::Killed);
     assert!(bench.state.instances.is_empty());
     let before = bench.state.jobs[&name("a")].clone();
     bench.must(Command::RemoveJob { name: name("a") });
@@ -331,14 +332,14 @@ fn run_history_is_bounded() {
     put(&mut bench, hourly("a")).expect("it is made");
     for _ in 0..70 {
         bench.must(Command::RunJob { name: name("a"), app: None });
-        end_all(&mut bench, TaskState::Finished);
+        terminate_all(&mut bench, TaskState::Finished);
     }
     assert_eq!((outcomes(&bench, "a").len(), counts(&bench, "a").successes), (50, 70));
     for n in 0..120 {
         let job = Job { trigger: Trigger::Single, ..hourly(&format!("once-{n}")) };
         put(&mut bench, job).expect("it is made");
         bench.must(Command::RunJob { name: name(&format!("once-{n}")), app: None });
-        end_all(&mut bench, TaskState::Finished);
+        terminate_all(&mut bench, TaskState::Finished);
         bench.clock += 1;
     }
     assert_eq!(bench.state.jobs.len(), 1 + ONE_OFF_JOBS_RETAINED_MAX as usize);
@@ -364,7 +365,7 @@ fn a_clock_that_was_decades_ahead_does_not_stop_jobs() {
         let pass = jobs::due(&bench.state, Time(hours * HOUR), Time(bench.clock));
         let commands = pass.commands.len();
         pass.commands.into_iter().for_each(|command| drop(bench.must(command)));
-        end_all(&mut bench, TaskState::Finished);
+        terminate_all(&mut bench, TaskState::Finished);
         let record = &bench.state.jobs[&name("a")];
         (commands, record.counts.successes, record.next.map(|next| next.0 / HOUR))
     };
@@ -382,12 +383,12 @@ fn each_request_gets_its_own_run() {
     let mut bench = cluster();
     put(&mut bench, Job::new(name("a"), Trigger::Request, app("/x", 1))).expect("it is made");
     (0..3).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
-    for left in [3, 2, 1] {
+    for remaining in [3, 2, 1] {
         bench.place();
         let with_task =
             bench.state.instances.values().filter(|instance| instance.task.is_some()).count();
-        assert_eq!((bench.state.instances.len(), with_task), (left, 1), "one after the other");
-        end_all(&mut bench, TaskState::Finished);
+        assert_eq!((bench.state.instances.len(), with_task), (remaining, 1), "one after the other");
+        terminate_all(&mut bench, TaskState::Finished);
     }
     assert_eq!(counts(&bench, "a").successes, 3);
 }
@@ -395,7 +396,7 @@ fn each_request_gets_its_own_run() {
 #[test]
 fn resubmitting_an_unchanged_job_does_not_repeat_a_run() {
     let mut bench = cluster();
-    let again = |bench: &mut TestCluster| {
+    let resubmit = |bench: &mut TestCluster| {
         let job = Box::new(hourly("a"));
         // A master that has not seen the last start yet computes this time.
         let next = Some(Time(bench.clock));
@@ -405,7 +406,7 @@ fn resubmitting_an_unchanged_job_does_not_repeat_a_run() {
     put(&mut bench, hourly("a")).expect("it is made");
     bench.clock = 11 * HOUR;
     assert_eq!(run_job_loop(&mut bench), 1);
-    again(&mut bench);
+    resubmit(&mut bench);
     assert_eq!(run_job_loop(&mut bench), 0);
     assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(12 * HOUR)));
 }
@@ -415,12 +416,12 @@ fn failed_runs_take_turns_once_their_job_allows_only_one() {
     let mut bench = cluster();
     put(&mut bench, Job { concurrent: true, retries: 1, ..hourly("a") }).expect("it is made");
     (0..2).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
-    end_all(&mut bench, TaskState::Failed);
+    terminate_all(&mut bench, TaskState::Failed);
     put(&mut bench, hourly("a")).expect("it is changed");
     bench.clock += RETRY_DELAY_MS;
-    for left in [1, 0] {
-        end_all(&mut bench, TaskState::Finished);
-        assert_eq!(active(&bench, "a"), left);
+    for remaining in [1, 0] {
+        terminate_all(&mut bench, TaskState::Finished);
+        assert_eq!(active(&bench, "a"), remaining);
     }
 }
 
@@ -452,7 +453,7 @@ fn a_result_reported_while_running_counts_for_that_attempt() {
         let id = bench.place().decisions.remove(0).instance_id;
         let task_id = bench.state.instances[&id].task.as_ref().expect("a task").id.clone();
         bench.must(Command::ReportRun { name: name("a"), task_id, report: RunReport::End(code) });
-        end_all(&mut bench, TaskState::Finished);
+        terminate_all(&mut bench, TaskState::Finished);
         assert_eq!(outcomes(&bench, "a"), expected);
         bench.clock += RETRY_DELAY_MS;
     }
@@ -474,7 +475,7 @@ proptest! {
             latest = latest.max(date);
             while let Some(command) = jobs::due(&bench.state, Time(date), Time(bench.clock)).commands.pop() {
                 bench.must(command);
-                end_all(&mut bench, TaskState::Finished);
+                terminate_all(&mut bench, TaskState::Finished);
             }
             let ran: Vec<u64> = bench.state.jobs[&name("a")].runs.iter().map(|run| run.due.0).collect();
             prop_assert_eq!(ran, (11..=latest / HOUR).map(|hour| hour * HOUR).collect::<Vec<_>>());

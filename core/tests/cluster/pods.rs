@@ -26,17 +26,17 @@ fn report_of(
         healthy: None,
         exit_code: None,
     };
-    let [first, two] = states;
+    let [first, second] = states;
     let status = TaskStatus {
         task_id: task.id,
         sequence: task.last_sequence + 1,
-        state: first.min(two),
+        state: first.min(second),
         message: String::new(),
         healthy: None,
         ip: None,
         exit_code: None,
         probes: None,
-        containers: [("one", first), ("two", two), ("stranger", first)].map(container).into(),
+        containers: [("one", first), ("two", second), ("stranger", first)].map(container).into(),
         size: None,
         restarts,
         last_output: String::new(),
@@ -79,8 +79,12 @@ fn containers_have_states_of_their_own() {
     let task = bench.state.instances[&id].task.clone().expect("it has a task");
     report_of(&mut bench, &id, 1, [Running, Starting]);
     assert_eq!(container_states(&bench), [(Running, placed + 40), (Starting, placed + 40)]);
-    let again = bench.state.instances[&id].task.clone().expect("it has a task");
-    assert_eq!((&again.id, again.state), (&task.id, Running), "the task itself never goes back");
+    let updated = bench.state.instances[&id].task.clone().expect("it has a task");
+    assert_eq!(
+        (&updated.id, updated.state),
+        (&task.id, Running),
+        "the task itself never goes back"
+    );
     // The same report again does not count as another restart.
     report_of(&mut bench, &id, 1, [Finished, Running]);
     report_of(&mut bench, &id, 1, [Starting, Starting]);

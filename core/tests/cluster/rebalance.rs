@@ -32,8 +32,8 @@ fn proposed_move(bench: &TestCluster) -> Option<Command> {
 }
 
 fn moving(state: &State) -> Vec<&AppId> {
-    let leaves = |i: &&Instance| i.task.as_ref().is_some_and(|t| t.rebalanced.is_some());
-    state.instances.values().filter(leaves).map(|i| &i.app_id).collect()
+    let is_migrating = |i: &&Instance| i.task.as_ref().is_some_and(|t| t.rebalanced.is_some());
+    state.instances.values().filter(is_migrating).map(|i| &i.app_id).collect()
 }
 
 /// Advance the clock by `seconds`, one second at a time.
@@ -110,10 +110,10 @@ fn tasks_leave_a_much_fuller_agent_with_pauses() {
 
 #[test]
 fn ineligible_tasks_are_not_rebalanced() {
-    let mut never = app("/never", 3);
-    never.labels.insert(LABEL_REBALANCE.into(), "never".into());
-    let mut single = app("/single", 1);
-    single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
+    let mut opted_out = app("/never", 3);
+    opted_out.labels.insert(LABEL_REBALANCE.into(), "never".into());
+    let mut singleton = app("/single", 1);
+    singleton.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
     let mut tight = app("/tight", 3);
     tight.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
     let mut bound = app("/bound", 3);
@@ -122,7 +122,7 @@ fn ineligible_tasks_are_not_rebalanced() {
         operator: Operator::Unlike,
         value: Some("n2".into()),
     }];
-    for definition in [never, single, tight, bound, resident("/data", 3, 1)] {
+    for definition in [opted_out, singleton, tight, bound, resident("/data", 3, 1)] {
         let mut bench = returned(&["n1", "n2"], std::slice::from_ref(&definition));
         let before = bench.state.instances.clone();
         run(&mut bench, 120);
@@ -138,17 +138,17 @@ fn ineligible_tasks_are_not_rebalanced() {
     let instance = unhealthy.instances.values_mut().next().expect("one");
     instance.task.as_mut().expect("a task").healthy = Some(false);
     assert_eq!(deploy::rebalance(&unhealthy, Time(bench.clock)), None);
-    let mut late = bench.state.clone();
-    late.now = Time(bench.clock + REBALANCE_FOR_MS);
-    assert_eq!(deploy::rebalance(&late, late.now), None, "only for a while");
+    let mut after_window = bench.state.clone();
+    after_window.now = Time(bench.clock + REBALANCE_FOR_MS);
+    assert_eq!(deploy::rebalance(&after_window, after_window.now), None, "only for a while");
     bench.must(Command::Drain { agent_id: AgentId::new("n2") });
     assert_eq!(proposed_move(&bench), None);
     bench.must(Command::Undrain { agent_id: AgentId::new("n2") });
     assert_eq!(proposed_move(&bench), None);
     bench.clock += REBALANCE_AFTER_MS;
     assert!(proposed_move(&bench).is_some(), "undraining counts as an arrival");
-    let more = App { instances: 4, ..app("/a", 3) };
-    bench.change(vec![AppChange::Update(more)], false).expect("it grows");
+    let scaled_up = App { instances: 4, ..app("/a", 3) };
+    bench.change(vec![AppChange::Update(scaled_up)], false).expect("it grows");
     assert_eq!(proposed_move(&bench), None);
 }
 

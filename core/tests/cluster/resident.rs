@@ -100,11 +100,12 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     assert_eq!(released(&bench).len(), 1);
     bench.finish();
     assert_eq!(released(&bench), before);
-    let fresh = volumes(&bench);
-    assert_eq!((fresh.len(), fresh.is_disjoint(&before)), (1, true));
+    let new_volumes = volumes(&bench);
+    assert_eq!((new_volumes.len(), new_volumes.is_disjoint(&before)), (1, true));
 
     // Released volumes use disk space until they are deleted.
-    let used = |bench: &TestCluster| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
+    let used =
+        |bench: &TestCluster| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
     assert_eq!(used(&bench), 30 * BYTES_PER_MIB);
     for (agent_id, volumes) in bench.state.released_volumes.clone() {
         bench.must(Command::ForgetVolumes { agent_id, ids: volumes.into_keys().collect() });
@@ -115,7 +116,7 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     bench.finish();
     remove(&mut bench);
     bench.finish();
-    assert_eq!((retained(&bench), bench.instances("/db").len()), (fresh, 0));
+    assert_eq!((retained(&bench), bench.instances("/db").len()), (new_volumes, 0));
     assert!(bench.state.terminating.is_empty() && released(&bench).is_empty());
 }
 
@@ -133,7 +134,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
             .map(|t| t.id.clone())
             .collect()
     };
-    let earlier = tasks(&bench);
+    let previous = tasks(&bench);
     remove(&mut bench);
     bench.finish();
     assert_eq!((retained(&bench), released(&bench).len()), (old.clone(), 0));
@@ -151,7 +152,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
     bench.create(resident("/db", 2, 10));
     bench.finish();
     assert_eq!(volumes(&bench), old);
-    assert!(tasks(&bench).is_disjoint(&earlier), "the same ids again");
+    assert!(tasks(&bench).is_disjoint(&previous), "the same ids again");
 
     remove(&mut bench);
     bench.finish();
@@ -203,14 +204,14 @@ fn retained_data_is_limited_to_a_share_of_the_disk() {
     small.total.disk_bytes = 100 * BYTES_PER_MIB;
     let mut bench = TestCluster::with(vec![small]);
     let mut latest = BTreeSet::new();
-    for (size, left) in [(10, 1), (15, 2), (10, 2), (60, 1)] {
+    for (size, expected) in [(10, 1), (15, 2), (10, 2), (60, 1)] {
         bench.create(resident("/db", 1, size));
         bench.finish();
         latest = volumes(&bench);
         remove(&mut bench);
         bench.finish();
         bench.clock += 1000;
-        assert_eq!(retained(&bench).len(), left, "after {size}");
+        assert_eq!(retained(&bench).len(), expected, "after {size}");
         assert!(retained(&bench).is_superset(&latest));
     }
     // An app does not wait for retained data on an unreachable node.
@@ -241,9 +242,9 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
     bench.create(resident("/db", 1, 10));
     bench.finish();
     let id = ids(&bench)[0].clone();
-    let home = AgentId::new("n1");
+    let agent_id = AgentId::new("n1");
     bench.report(&id, TaskState::Failed, None);
-    bench.must(Command::SetReachable { agent_id: home.clone(), reachable: false });
+    bench.must(Command::SetReachable { agent_id: agent_id.clone(), reachable: false });
     bench.clock += 400_000;
     let refusals = bench.place().refused;
     let reasons: Vec<_> = refusals[0].per_agent.iter().map(|(a, r)| (a.as_str(), r)).collect();
@@ -258,10 +259,10 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
     let events = bench.must(Command::Assign { assignments: vec![placed] });
     let reason = RefusedAssignment::NotReserved;
     assert!(matches!(&events[..], [Event::AssignmentRefused { reason: r, .. }] if *r == reason));
-    bench.must(Command::SetReachable { agent_id: home.clone(), reachable: true });
+    bench.must(Command::SetReachable { agent_id: agent_id.clone(), reachable: true });
     bench.finish();
     let task = bench.state.instances[&id].task.clone().expect("it is back");
-    assert_eq!(task.agent_id, home);
+    assert_eq!(task.agent_id, agent_id);
 }
 
 #[test]
@@ -300,11 +301,11 @@ fn a_volume_is_released_by_name_unless_a_task_uses_it() {
     let unknown = Err(Rejection::AgentUnknown(AgentId::new("n9")));
     assert_eq!(give_up("n9", &stray), unknown);
     assert_eq!(give_up("n1", &stray), Ok(vec![]));
-    let of = |bench: &TestCluster, goal: Goal| {
+    let with_goal = |bench: &TestCluster, goal: Goal| {
         let instance = bench.instances("/db").into_iter().find(|i| i.goal == goal).cloned();
         instance.and_then(|i| i.reservation).expect("one of each").volumes[0].id.clone()
     };
-    let (used, parked) = (of(&bench, Goal::Running), of(&bench, Goal::Stopped));
+    let (used, parked) = (with_goal(&bench, Goal::Running), with_goal(&bench, Goal::Stopped));
     let mut give_up = |id: &VolumeId| {
         bench.apply(Command::ReleaseVolume { agent_id: AgentId::new("n1"), id: id.clone() })
     };

@@ -110,8 +110,8 @@ fn a_task_whose_resize_fails_is_replaced() {
     assert_eq!(used_mib(&bench, "n1"), 64, "it keeps what it had");
     let assignment = taskenv::assignments_on(&bench.state, &AgentId::new("n1")).remove(0);
     assert_eq!(assignment.spec.mem_limit_bytes, Some(64 * MIB), "and is told so");
-    let verdicts = bench.state.resizable(&AppId::new("/a"));
-    assert_eq!(verdicts[0].1, Err(Unresizable::Refused("in use".into())));
+    let results = bench.state.resizable(&AppId::new("/a"));
+    assert_eq!(results[0].1, Err(Unresizable::Refused("in use".into())));
     bench.finish();
     assert_ne!(ids(&bench), before);
     assert_eq!(used_mib(&bench, "n1"), 16);
@@ -128,12 +128,12 @@ fn only_the_task_that_no_longer_fits_moves() {
     }];
     let mut bench = started(app.clone(), agents);
     let before = ids(&bench);
-    let on = |bench: &TestCluster, host: &str| {
+    let task_on = |bench: &TestCluster, host: &str| {
         let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
         let id = tasks.filter(|t| t.host == host).map(|t| t.id.0.clone());
         id.collect::<Vec<_>>()
     };
-    let (first, second) = (on(&bench, "n1"), on(&bench, "n2"));
+    let (first, second) = (task_on(&bench, "n1"), task_on(&bench, "n2"));
     assert_eq!((first.len(), second.len()), (1, 1), "{before:?}");
     app.resources.mem_bytes = 50 * MIB;
     app.resources.cpus_milli = 200;
@@ -142,18 +142,18 @@ fn only_the_task_that_no_longer_fits_moves() {
     assert_eq!(ids(&bench), before, "both fit as they are");
     app.resources.mem_bytes = 50 * MIB - 1;
     app.resources.cpus_milli = 500;
-    let verdicts = |bench: &TestCluster| bench.state.resizable(&AppId::new("/a"));
+    let resizable = |bench: &TestCluster| bench.state.resizable(&AppId::new("/a"));
     bench.must(Command::RegisterAgent { agent: agent("n1", 400, 50) });
     bench.update(app);
-    let found: Vec<_> = verdicts(&bench).into_iter().map(|(_, verdict)| verdict).collect();
+    let results: Vec<_> = resizable(&bench).into_iter().map(|(_, result)| result).collect();
     assert_eq!(
-        found.iter().filter(|v| **v == Err(Unresizable::NoCapacity)).count(),
+        results.iter().filter(|v| **v == Err(Unresizable::NoCapacity)).count(),
         1,
-        "{found:?}"
+        "{results:?}"
     );
     bench.finish();
-    assert_eq!(on(&bench, "n1"), Vec::<String>::new());
-    let now = on(&bench, "n2");
+    assert_eq!(task_on(&bench, "n1"), Vec::<String>::new());
+    let now = task_on(&bench, "n2");
     assert!(now.len() == 2 && now.contains(&second[0]), "{now:?}");
 }
 
@@ -206,7 +206,7 @@ fn a_later_resize_overrides_one_in_progress() {
     bench.settle();
     assert_eq!(used_mib(&bench, "n1"), 64, "the larger one may be in force by now");
     let task = stale.task.as_ref().expect("runs");
-    let late = SizeReport { version: stale.assigned_version(), refused: None };
+    let stale_report = SizeReport { version: stale.assigned_version(), refused: None };
     let status = TaskStatus {
         task_id: task.id.clone(),
         sequence: task.last_sequence + 1,
@@ -217,7 +217,7 @@ fn a_later_resize_overrides_one_in_progress() {
         exit_code: None,
         probes: None,
         containers: Vec::new(),
-        size: Some(late),
+        size: Some(stale_report),
         restarts: 0,
         last_output: String::new(),
         reason: None,

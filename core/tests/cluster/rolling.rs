@@ -67,15 +67,15 @@ struct Change {
 /// Generates labels for canary, blue/green and automatic rollback.
 fn rollout_labels() -> impl Strategy<Value = Vec<(&'static str, String)>> {
     let after = prop::option::of(1..200u32);
-    let how = prop_oneof![
+    let strategy = prop_oneof![
         3 => (1..=100u32).prop_map(|p| Some((LABEL_CANARY, format!("{p}%")))),
         1 => (1..4u32).prop_map(|n| Some((LABEL_CANARY, n.to_string()))),
         3 => Just(Some((LABEL_BLUE_GREEN, "true".to_string()))),
         1 => Just(None),
     ];
-    (how, after).prop_map(|(how, after)| {
+    (strategy, after).prop_map(|(strategy, after)| {
         let after = after.map(|s| (LABEL_ROLLBACK_AFTER, format!("{s}s")));
-        how.into_iter().chain(after).collect()
+        strategy.into_iter().chain(after).collect()
     })
 }
 
@@ -83,12 +83,12 @@ fn change() -> impl Strategy<Value = Change> {
     let part = || prop_oneof![Just(0), Just(PPM), Just(PPM / 2), 0..=PPM];
     let kinds = (prop::bool::weighted(0.2), any::<bool>(), prop::bool::weighted(0.2));
     (0..6u32, 1..6u32, part(), part(), any::<bool>(), kinds).prop_map(
-        |(before, after, min_ppm, over_ppm, checked, (resident, vertical, pod))| Change {
+        |(before, after, min_ppm, over_ppm, has_check, (resident, vertical, pod))| Change {
             before,
             after,
             min_ppm,
             over_ppm: if resident { 0 } else { over_ppm },
-            checked,
+            checked: has_check,
             resident,
             vertical: vertical && (resident || !pod),
             pod: pod && !resident,
@@ -179,35 +179,42 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
     let (min, max) = change.bounds(before);
     match command {
         Command::Decommission { .. } => {
-            let (had, have) = (working(before), working(after));
-            assert!(have >= min.min(had), "{had} -> {have} working, at least {min}");
+            let (had, working_after) = (working(before), working(after));
+            assert!(
+                working_after >= min.min(had),
+                "{had} -> {working_after} working, at least {min}"
+            );
         }
         Command::AddInstances { ids, .. } => {
-            let have = unparked(after);
-            assert!(have <= max, "{have} instances, at most {max}");
-            assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
+            let working_after = unparked(after);
+            assert!(working_after <= max, "{working_after} instances, at most {max}");
+            assert_eq!(working_after, unparked(before) + ids.len(), "no id is in vain");
             let id = AppId::new("/a");
             let desired = after.apps[&id].app.instances;
-            let fresh = after
+            let max_new = after
                 .staged_rollout(&id)
                 .map_or(desired, |staged| staged.desired_new_instances(desired));
-            assert!(running(after, true) <= fresh as usize, "at most {fresh} new ones");
+            assert!(running(after, true) <= max_new as usize, "at most {max_new} new ones");
         }
         Command::AddStable { ids, .. } => {
-            let have = unparked(after);
-            assert!(have <= max, "{have} instances, at most {max}");
-            assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
+            let working_after = unparked(after);
+            assert!(working_after <= max, "{working_after} instances, at most {max}");
+            assert_eq!(working_after, unparked(before) + ids.len(), "no id is in vain");
         }
         _ => {}
     }
 }
 
-fn nth(bench: &TestCluster, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Option<Instance> {
+fn nth(
+    bench: &TestCluster,
+    n: usize,
+    predicate: impl Fn(&Instance, &Task) -> bool,
+) -> Option<Instance> {
     let fitting: Vec<&Instance> = bench
         .state
         .instances
         .values()
-        .filter(|i| i.task.as_ref().is_some_and(|t| only(i, t)))
+        .filter(|i| i.task.as_ref().is_some_and(|t| predicate(i, t)))
         .collect();
     (!fitting.is_empty()).then(|| fitting[n % fitting.len()].clone())
 }

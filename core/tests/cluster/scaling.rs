@@ -29,9 +29,9 @@ fn started() -> TestCluster {
 fn only_the_observed_version_is_scaled() {
     let mut bench = started();
     let (old, _) = present(&bench);
-    let mut other = app("/a", 1);
-    other.cmd = Some("sleep 2000".into());
-    bench.update(other);
+    let mut updated = app("/a", 1);
+    updated.cmd = Some("sleep 2000".into());
+    bench.update(updated);
     let (version, _) = present(&bench);
     scale(&mut bench, old, 3).expect("nothing happens");
     assert_eq!(present(&bench), (version, 1));
@@ -79,9 +79,9 @@ fn frequent_autoscaling_does_not_evict_configurations() {
         scale(&mut bench, version, 1 + round % 2 + 1).expect("it is scaled");
         bench.finish();
         if round == 100 {
-            let mut other = app("/a", 1);
-            other.cmd = Some("sleep 2000".into());
-            bench.update(other);
+            let mut updated = app("/a", 1);
+            updated.cmd = Some("sleep 2000".into());
+            bench.update(updated);
             bench.finish();
         }
         bench.clock += 1000;
@@ -95,15 +95,16 @@ fn frequent_autoscaling_does_not_evict_configurations() {
 #[test]
 fn changing_autoscale_labels_does_not_restart_tasks() {
     let mut bench = started();
-    let task = |bench: &TestCluster| bench.instances("/a")[0].task.as_ref().map(|task| task.id.clone());
+    let task =
+        |bench: &TestCluster| bench.instances("/a")[0].task.as_ref().map(|task| task.id.clone());
     let before = task(&bench);
-    let mut other = app("/a", 1);
-    other.labels.insert("BRAMBLE_AUTOSCALE_IDLE".into(), "5m".into());
-    bench.update(other.clone());
+    let mut updated = app("/a", 1);
+    updated.labels.insert("BRAMBLE_AUTOSCALE_IDLE".into(), "5m".into());
+    bench.update(updated.clone());
     bench.finish();
     assert_eq!((task(&bench), bench.instances("/a").len()), (before.clone(), 1));
-    other.labels.insert("TIER".into(), "front".into());
-    bench.update(other);
+    updated.labels.insert("TIER".into(), "front".into());
+    bench.update(updated);
     bench.finish();
     assert_ne!(task(&bench), before);
 }
@@ -117,17 +118,17 @@ fn an_app_stays_scaled_to_zero_until_a_request_or_a_user_intervenes() {
     bench.finish();
     assert!(sleeps(&bench));
     // The same definition again does not wake it.
-    let mut other = app("/a", 0);
-    bench.update(other.clone());
+    let mut updated = app("/a", 0);
+    bench.update(updated.clone());
     bench.finish();
     assert!(sleeps(&bench));
     bench.must(Command::StayStopped { app_id: AppId::new("/a") });
     assert!(!sleeps(&bench));
-    other.instances = 1;
-    bench.update(other.clone());
+    updated.instances = 1;
+    bench.update(updated.clone());
     bench.finish();
-    other.instances = 0;
-    bench.update(other);
+    updated.instances = 0;
+    bench.update(updated);
     assert!(!sleeps(&bench), "a person has stopped it");
 }
 
@@ -148,24 +149,24 @@ fn scaled_to_zero() -> (TestCluster, App) {
 
 #[test]
 fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
-    let (mut bench, mut other) = scaled_to_zero();
+    let (mut bench, mut updated) = scaled_to_zero();
     let old = bench.stored("/a").app.cmd.clone();
-    other.labels.insert("BRAMBLE_CANARY".into(), "1".into());
-    let id = bench.update(other.clone());
+    updated.labels.insert("BRAMBLE_CANARY".into(), "1".into());
+    let id = bench.update(updated.clone());
     for _ in 0..5 {
         bench.settle();
         bench.place();
         bench.obey();
     }
     let commands = |bench: &TestCluster| {
-        let of = |instance: &Instance| {
+        let summarize = |instance: &Instance| {
             bench.stored("/a").at_version(instance.version).unwrap().cmd.clone()
         };
-        let mut all: Vec<_> = bench.instances("/a").into_iter().map(of).collect();
+        let mut all: Vec<_> = bench.instances("/a").into_iter().map(summarize).collect();
         all.sort();
         all
     };
-    assert_eq!(commands(&bench), [other.cmd, old.clone()]);
+    assert_eq!(commands(&bench), [updated.cmd, old.clone()]);
     bench.roll_back(&id, RollbackReason::Withdrawn).expect("it is a canary");
     bench.finish();
     assert_eq!(commands(&bench), [old]);
@@ -173,9 +174,9 @@ fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
 
 #[test]
 fn a_rollback_keeps_the_autoscaled_count() {
-    let (mut bench, other) = scaled_to_zero();
+    let (mut bench, updated) = scaled_to_zero();
     let slept = App::clone(&bench.stored("/a").app);
-    bench.update(other);
+    bench.update(updated);
     bench.finish();
     let (version, instances) = present(&bench);
     assert_eq!(instances, 1, "a new version starts");

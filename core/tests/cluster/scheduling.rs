@@ -82,54 +82,54 @@ struct Remaining {
     ports: BTreeSet<u16>,
 }
 
-fn value<'a>(field: &str, place: &'a TaskPlace) -> Option<&'a String> {
+fn value<'a>(field: &str, place: &'a TaskPlacement) -> Option<&'a String> {
     if field == "hostname" { Some(&place.0) } else { place.1.get(field) }
 }
 
 /// Reference implementation of constraints (Marathon's contract, section 7) that counts in lists.
-pub fn holds(rule: &Constraint, candidate: &TaskPlace, placed: &[TaskPlace]) -> bool {
-    let Some(mine) = value(&rule.field, candidate) else {
+pub fn holds(rule: &Constraint, candidate: &TaskPlacement, placed: &[TaskPlacement]) -> bool {
+    let Some(candidate_value) = value(&rule.field, candidate) else {
         return rule.operator == Operator::Unlike;
     };
     let all: Vec<&String> = placed.iter().filter_map(|p| value(&rule.field, p)).collect();
-    let same = all.iter().filter(|v| **v == mine).count();
+    let same_count = all.iter().filter(|v| **v == candidate_value).count();
     let operand = rule.value.as_deref();
     let number = || operand.and_then(|v| v.parse::<usize>().ok());
-    let listed = || operand.is_some_and(|v| v.split('|').any(|part| part == mine));
+    let listed = || operand.is_some_and(|v| v.split('|').any(|part| part == candidate_value));
     match rule.operator {
-        Operator::Unique => same == 0,
+        Operator::Unique => same_count == 0,
         Operator::Cluster => match operand {
-            Some(v) => v == mine,
-            None => all.first().is_none_or(|first| *first == mine),
+            Some(v) => v == candidate_value,
+            None => all.first().is_none_or(|first| *first == candidate_value),
         },
         Operator::GroupBy => {
             let groups: BTreeSet<&String> = all.iter().copied().collect();
             let min = groups.iter().map(|g| all.iter().filter(|v| *v == g).count()).min();
-            same == 0 || (groups.len() >= number().unwrap_or(0) && min == Some(same))
+            same_count == 0 || (groups.len() >= number().unwrap_or(0) && min == Some(same_count))
         }
         Operator::Like => listed(),
         Operator::Unlike => !listed(),
-        Operator::MaxPer => number().is_some_and(|n| same < n),
-        Operator::Is => operand == Some(mine),
+        Operator::MaxPer => number().is_some_and(|n| same_count < n),
+        Operator::Is => operand == Some(candidate_value),
     }
 }
 
 /// Whether all rules allow one more task on an offer.
 fn suits(
     app: &App,
-    place: &TaskPlace,
-    left: &Remaining,
-    placed: &[TaskPlace],
+    place: &TaskPlacement,
+    remaining: &Remaining,
+    placed: &[TaskPlacement],
     fixed_ports: &[u16],
 ) -> bool {
     let requests = app.port_requests();
     let fixed: Vec<u16> = requests.iter().filter_map(|r| r.fixed).collect();
     let distinct: BTreeSet<&u16> = fixed.iter().collect();
-    let spare = left.ports.iter().filter(|p| !fixed_ports.contains(p)).count();
-    left.free.holds(&app.resources)
+    let spare = remaining.ports.iter().filter(|p| !fixed_ports.contains(p)).count();
+    remaining.free.holds(&app.resources)
         && app.constraints.iter().all(|c| holds(c, place, placed))
         && distinct.len() == fixed.len()
-        && fixed.iter().all(|p| left.ports.contains(p))
+        && fixed.iter().all(|p| remaining.ports.contains(p))
         && spare >= requests.len() - fixed.len()
 }
 
@@ -150,7 +150,7 @@ proptest! {
             offer.hostname = format!("h{at}");
         }
         let spot = |o: &Offer| (o.hostname.clone(), o.attributes.clone());
-        let earlier: Vec<TaskPlace> =
+        let existing: Vec<TaskPlacement> =
             placed.iter().filter_map(|at| offers.get(*at)).map(spot).collect();
         let demands: Vec<Demand<'_>> = app_indices
             .iter()
@@ -159,7 +159,7 @@ proptest! {
                 instance_id: InstanceId::new(format!("i{at:02}")),
                 app: &apps[*app],
                 reservation: None,
-                placed: if *app == 0 { earlier.clone() } else { vec![] },
+                placed: if *app == 0 { existing.clone() } else { vec![] },
                 missing_secrets: vec![],
                 ineligible: <_>::default(),
                 avoided: <_>::default(),
@@ -171,18 +171,18 @@ proptest! {
 
         let fixed_ports: Vec<u16> = demands
             .iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
-        let mut left: BTreeMap<AgentId, Remaining> = offers
+        let mut remaining: BTreeMap<AgentId, Remaining> = offers
             .iter()
             .map(|o| {
                 let ports = o.ports.iter().flat_map(|r| r.begin..=r.end).collect();
                 (o.agent_id.clone(), Remaining { free: o.free, ports })
             })
             .collect();
-        let mut tasks = [earlier, vec![], vec![]];
+        let mut tasks = [existing, vec![], vec![]];
         for (demand, app) in demands.iter().zip(&app_indices) {
             let definition = &apps[*app];
             let fits = |o: &&Offer| {
-                suits(definition, &spot(o), &left[&o.agent_id], &tasks[*app], &fixed_ports)
+                suits(definition, &spot(o), &remaining[&o.agent_id], &tasks[*app], &fixed_ports)
             };
             let decided =
                 placement.decisions.iter().find(|p| p.instance_id == demand.instance_id);
@@ -202,12 +202,12 @@ proptest! {
             prop_assert_eq!(Some(crowd(offer)), min, "not spread");
             let requests = definition.port_requests();
             prop_assert_eq!(decision.ports.len(), requests.len());
-            let rest = left.get_mut(&decision.agent_id).expect("offered");
+            let capacity = remaining.get_mut(&decision.agent_id).expect("offered");
             for (request, port) in requests.iter().zip(&decision.ports) {
                 prop_assert!(request.fixed.is_none_or(|fixed| fixed == *port));
-                prop_assert!(rest.ports.remove(port), "port {} is not free", port);
+                prop_assert!(capacity.ports.remove(port), "port {} is not free", port);
             }
-            rest.free = rest.free.minus(&definition.resources);
+            capacity.free = capacity.free.minus(&definition.resources);
             tasks[*app].push(spot(offer));
         }
     }

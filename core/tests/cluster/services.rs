@@ -19,12 +19,12 @@ fn the_app_that_had_a_service_port_first_keeps_it() {
         let ports = ports_of(&bench.state, &AppId::new(name));
         ports[0].conflicts.iter().map(|(port, app)| (*port, app.0.clone())).collect()
     };
-    let lost = |port: u16, to: &str| BTreeMap::from([(port, to.to_string())]);
+    let lost_to = |port: u16, to: &str| BTreeMap::from([(port, to.to_string())]);
     bench.create(with_port("/a", 80, &[]));
     bench.finish();
     bench.create(with_port("/b", 80, &[]));
     bench.finish();
-    assert_eq!((holder(&bench, "/a"), holder(&bench, "/b")), (<_>::default(), lost(80, "/a")));
+    assert_eq!((holder(&bench, "/a"), holder(&bench, "/b")), (<_>::default(), lost_to(80, "/a")));
     bench.update(with_port("/a", 80, &[("BRAMBLE_SERVICE", "off")]));
     bench.finish();
     assert_eq!(holder(&bench, "/b"), BTreeMap::new());
@@ -39,7 +39,7 @@ fn the_app_that_had_a_service_port_first_keeps_it() {
     bench.finish();
     assert_eq!(
         (holder(&bench, "/two"), holder(&bench, "/other")),
-        (<_>::default(), lost(5432, "/one"))
+        (<_>::default(), lost_to(5432, "/one"))
     );
 }
 
@@ -51,7 +51,7 @@ fn a_canary_gets_its_share_of_the_connections() {
         app.labels = label.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         app
     };
-    let tried = |label| {
+    let weights_for = |label| {
         let mut bench = TestCluster::with(vec![agent("n1", 8000, 4096)]);
         bench.create(version("one", None));
         bench.finish();
@@ -67,10 +67,10 @@ fn a_canary_gets_its_share_of_the_connections() {
         service.serving().map(|task| task.weight).collect::<Vec<_>>()
     };
     // One canary beside three: 10 % and three times 30 %.
-    let mut weights = tried(("BRAMBLE_CANARY", "10%"));
+    let mut weights = weights_for(("BRAMBLE_CANARY", "10%"));
     weights.sort_unstable();
     assert_eq!(weights, [1, 3, 3, 3]);
-    assert_eq!(tried(("BRAMBLE_CANARY", "2")), [1, 1, 1, 1, 1]);
+    assert_eq!(weights_for(("BRAMBLE_CANARY", "2")), [1, 1, 1, 1, 1]);
     // The new blue/green instances get no traffic before promotion.
-    assert_eq!(tried(("BRAMBLE_BLUEGREEN", "true")), [1, 1, 1]);
+    assert_eq!(weights_for(("BRAMBLE_BLUEGREEN", "true")), [1, 1, 1]);
 }

@@ -65,12 +65,12 @@ fn run_unhealthy(bench: &mut TestCluster) {
 
 /// Counts the instances with the commands "one", "two" and "three", in any state.
 fn version_counts(bench: &TestCluster) -> [usize; 3] {
-    let of = |cmd: &str| {
+    let count_running = |cmd: &str| {
         let has_command =
             |i: &&&Instance| bench.state.app_of(i).and_then(|app| app.cmd.as_deref()) == Some(cmd);
         bench.instances("/a").iter().filter(has_command).count()
     };
-    ["one", "two", "three"].map(of)
+    ["one", "two", "three"].map(count_running)
 }
 
 fn ids(bench: &TestCluster) -> Vec<InstanceId> {
@@ -112,9 +112,9 @@ fn canaries_wait_for_promotion() {
     ];
     for (instances, label, canaries, stable, min_health_ppm, max_over_ppm) in rows {
         let mut bench = running(instances);
-        let mut two = version(instances, "two", &[(LABEL_CANARY, label)]);
-        two.upgrade = UpgradeStrategy { min_health_ppm, max_over_ppm };
-        let deployment = bench.update(two);
+        let mut v2 = version(instances, "two", &[(LABEL_CANARY, label)]);
+        v2.upgrade = UpgradeStrategy { min_health_ppm, max_over_ppm };
+        let deployment = bench.update(v2);
         run(&mut bench);
         let name = format!("{label} of {instances}, {min_health_ppm} {max_over_ppm}");
         assert_eq!(version_counts(&bench), [stable, canaries, 0], "{name}");
@@ -135,9 +135,9 @@ fn blue_green_runs_both_versions_until_promotion() {
     // (old count, new count): the stable set keeps its own count until the new one is promoted.
     for (old, new) in [(3, 3), (2, 4), (4, 1)] {
         let mut bench = running(old);
-        let mut two = version(new, "two", &[BLUE_GREEN]);
-        two.upgrade = UpgradeStrategy { min_health_ppm: PPM, max_over_ppm: 0 };
-        let deployment = bench.update(two);
+        let mut v2 = version(new, "two", &[BLUE_GREEN]);
+        v2.upgrade = UpgradeStrategy { min_health_ppm: PPM, max_over_ppm: 0 };
+        let deployment = bench.update(v2);
         run(&mut bench);
         assert_eq!(version_counts(&bench), [old as usize, new as usize, 0]);
         assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
@@ -179,12 +179,12 @@ fn withdrawing_does_not_touch_the_old_tasks() {
 #[test]
 fn only_waiting_rollouts_are_promoted_and_only_staged_ones_withdrawn() {
     let mut bench = running(2);
-    let none = DeploymentId::new("none");
-    let unknown = Err(Rejection::DeploymentUnknown(none.clone()));
-    assert_eq!(bench.apply(Command::Promote { id: none.clone() }), unknown);
-    assert_eq!(bench.apply(Command::ReviewRollouts { id: none.clone() }), unknown);
-    let withdrawn = bench.roll_back(&none, RollbackReason::Withdrawn);
-    assert_eq!(withdrawn, Err(Rejection::DeploymentUnknown(none)));
+    let unknown_id = DeploymentId::new("none");
+    let unknown = Err(Rejection::DeploymentUnknown(unknown_id.clone()));
+    assert_eq!(bench.apply(Command::Promote { id: unknown_id.clone() }), unknown);
+    assert_eq!(bench.apply(Command::ReviewRollouts { id: unknown_id.clone() }), unknown);
+    let withdrawn = bench.roll_back(&unknown_id, RollbackReason::Withdrawn);
+    assert_eq!(withdrawn, Err(Rejection::DeploymentUnknown(unknown_id)));
 
     let rolling = bench.update(version(2, "two", &[MINUTE]));
     let not_staged = bench.roll_back(&rolling, RollbackReason::Withdrawn);
@@ -225,7 +225,7 @@ fn a_version_that_never_becomes_healthy_is_rolled_back() {
         assert!(bench.state.deployments.contains_key(&failed), "it still has time");
         bench.clock = deadline.0;
         bench.settle();
-        let back = bench.state.deployments.values().next().expect("the way back");
+        let rollback = bench.state.deployments.values().next().expect("the way back");
         let reason = RollbackReason::Overdue { app_id: id(), after_ms: 60_000 };
         assert_eq!(
             reason.to_string(),
@@ -233,7 +233,7 @@ fn a_version_that_never_becomes_healthy_is_rolled_back() {
             "what users read"
         );
         assert_eq!(
-            back.rollback_of,
+            rollback.rollback_of,
             Some(RollbackOf { id: failed.clone(), reason: reason.clone() })
         );
         let emitted = bench.events.iter().any(|event| {
@@ -255,9 +255,9 @@ fn a_version_that_never_becomes_healthy_is_rolled_back() {
 #[test]
 fn a_partial_rolling_update_is_rolled_back() {
     let mut bench = running(4);
-    let mut two = version(4, "two", &[MINUTE]);
-    two.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
-    bench.update(two);
+    let mut v2 = version(4, "two", &[MINUTE]);
+    v2.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
+    bench.update(v2);
     bench.settle();
     bench.place();
     bench.obey();
@@ -312,12 +312,12 @@ fn rollout_deadlines_pause_and_restart() {
     assert_eq!(version_counts(&bench), [0, 2, 0]);
 
     // After the promotion, the other instances have a deadline of their own.
-    let again = bench.update(version(2, "three", &[MINUTE, CANARY]));
+    let second_id = bench.update(version(2, "three", &[MINUTE, CANARY]));
     run(&mut bench);
     bench.clock += 10_000_000;
-    bench.must(Command::Promote { id: again.clone() });
+    bench.must(Command::Promote { id: second_id.clone() });
     run_unhealthy(&mut bench);
-    assert!(bench.state.deployments.contains_key(&again));
+    assert!(bench.state.deployments.contains_key(&second_id));
     bench.clock += 60_000;
     run(&mut bench);
     assert_eq!(version_counts(&bench), [0, 2, 0]);
@@ -327,22 +327,23 @@ fn rollout_deadlines_pause_and_restart() {
 fn only_a_new_version_starts_a_rollout() {
     let labels = [MINUTE, CANARY];
     let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-    let none = |bench: &TestCluster| bench.state.deployments.values().all(|d| d.rollouts.is_empty());
+    let no_rollouts =
+        |bench: &TestCluster| bench.state.deployments.values().all(|d| d.rollouts.is_empty());
     // A new app has no earlier version: it stays, and its failure stays visible.
     bench.create(version(2, "one", &labels));
-    assert!(none(&bench));
+    assert!(no_rollouts(&bench));
     bench.clock += 10_000_000;
     run_unhealthy(&mut bench);
     assert_eq!(version_counts(&bench), [2, 0, 0]);
     run(&mut bench);
     bench.update(version(3, "one", &labels));
-    assert!(none(&bench), "scaled");
+    assert!(no_rollouts(&bench), "scaled");
     run(&mut bench);
     bench.change(vec![AppChange::Restart(id())], false).expect("restarts");
-    assert!(none(&bench), "restarted");
+    assert!(no_rollouts(&bench), "restarted");
     run(&mut bench);
     bench.update(version(0, "two", &labels));
-    assert!(none(&bench), "suspended");
+    assert!(no_rollouts(&bench), "suspended");
     run(&mut bench);
     assert_eq!(version_counts(&bench), [0, 0, 0]);
     // No old instance runs, so there are no canaries; a rollback is still possible.
@@ -353,21 +354,21 @@ fn only_a_new_version_starts_a_rollout() {
     assert_eq!(version_counts(&bench), [0, 0, 2]);
     // Only the label of the new version counts.
     bench.update(version(2, "one", &[]));
-    assert!(none(&bench), "its labels ask for nothing");
+    assert!(no_rollouts(&bench), "its labels ask for nothing");
 }
 
 /// Covers the requests that users can make while a rollout awaits promotion.
 #[test]
 fn a_rollout_locks_its_app_and_force_starts_from_the_stable_version() {
     for label in [CANARY, BLUE_GREEN] {
-        let fresh = if label == CANARY { 1 } else { 4 };
+        let new_count = if label == CANARY { 1 } else { 4 };
         let mut bench = running(4);
         let before = ids(&bench);
         let rollout = bench.update(version(4, "two", &[label]));
         run(&mut bench);
-        let other = AppChange::Update(version(4, "three", &[label]));
+        let update = AppChange::Update(version(4, "three", &[label]));
         let locked = Err(Rejection::Locked(vec![rollout.clone()]));
-        assert_eq!(bench.change(vec![other], false), locked);
+        assert_eq!(bench.change(vec![update], false), locked);
         assert_eq!(bench.change(vec![AppChange::Remove(id())], false), locked);
         let scaled = AppChange::Update(version(6, "two", &[label]));
         assert_eq!(bench.change(vec![scaled], false), locked);
@@ -375,7 +376,7 @@ fn a_rollout_locks_its_app_and_force_starts_from_the_stable_version() {
         // Another version replaces the unpromoted version, not the stable one.
         force(&mut bench, version(4, "three", &[label]));
         run(&mut bench);
-        assert_eq!(version_counts(&bench), [4, 0, fresh]);
+        assert_eq!(version_counts(&bench), [4, 0, new_count]);
         assert!(before.iter().all(|id| bench.state.instances.contains_key(id)));
         withdraw(&mut bench);
         run(&mut bench);
@@ -387,8 +388,8 @@ fn a_rollout_locks_its_app_and_force_starts_from_the_stable_version() {
         run(&mut bench);
         force(&mut bench, version(6, "two", &[label]));
         run(&mut bench);
-        let fresh = if label == CANARY { 1 } else { 6 };
-        assert_eq!(version_counts(&bench), [6, fresh, 0], "{label:?}");
+        let new_count = if label == CANARY { 1 } else { 6 };
+        assert_eq!(version_counts(&bench), [6, new_count, 0], "{label:?}");
         withdraw(&mut bench);
         run(&mut bench);
         assert_eq!(version_counts(&bench), [6, 0, 0]);
@@ -457,11 +458,12 @@ fn the_stable_version_is_maintained_during_a_rollout() {
     let (failing, killed) = (stable(&bench)[0].clone(), stable(&bench)[1].clone());
     // Tasks of the stable version start again, with their own delay.
     bench.report(&failing, TaskState::Failed, None);
-    let of = |bench: &TestCluster, id: &InstanceId| bench.state.delay_of(&bench.state.instances[id]);
-    assert_eq!(of(&bench, &failing).delay_ms, 1000);
+    let delay =
+        |bench: &TestCluster, id: &InstanceId| bench.state.delay_of(&bench.state.instances[id]);
+    assert_eq!(delay(&bench, &failing).delay_ms, 1000);
     assert_eq!(bench.stored("/a").delay, LaunchDelay::default(), "the new one is not to blame");
     bench.must(Command::ResetDelay { app_id: id() });
-    assert_eq!(of(&bench, &failing), LaunchDelay::default());
+    assert_eq!(delay(&bench, &failing), LaunchDelay::default());
     // A killed instance is replaced by one of the same version.
     bench.must(Command::Decommission { ids: vec![killed.clone()] });
     run(&mut bench);
@@ -485,17 +487,17 @@ fn the_stable_version_is_maintained_during_a_rollout() {
 #[test]
 fn dependency_layers_roll_out_in_order() {
     let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-    let make_app = |id: &str, cmd: &str, needs: &[&str]| {
+    let make_app = |id: &str, cmd: &str, dependencies: &[&str]| {
         let mut app = version(2, cmd, &[CANARY, MINUTE]);
         app.id = AppId::new(id);
-        app.dependencies = needs.iter().map(|id| AppId::new(*id)).collect();
+        app.dependencies = dependencies.iter().map(|id| AppId::new(*id)).collect();
         app
     };
-    let both = |cmd: &str| vec![make_app("/a", cmd, &[]), make_app("/b", cmd, &["/a"])];
-    let create = both("one").into_iter().map(AppChange::Create).collect();
+    let both_apps = |cmd: &str| vec![make_app("/a", cmd, &[]), make_app("/b", cmd, &["/a"])];
+    let create = both_apps("one").into_iter().map(AppChange::Create).collect();
     bench.change(create, false).expect("creates");
     bench.finish();
-    let update = both("two").into_iter().map(AppChange::Update).collect();
+    let update = both_apps("two").into_iter().map(AppChange::Update).collect();
     let deployment_id = bench.change(update, false).expect("updates");
     let phases = |bench: &TestCluster| {
         let rollouts = bench.state.deployments[&deployment_id].rollouts.values();

@@ -99,7 +99,7 @@ fn a_task_is_replaced_and_expunged_according_to_its_strategy() {
 
 #[test]
 fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
-    for (selection, left) in
+    for (selection, survivor) in
         [(KillSelection::YoungestFirst, "n2"), (KillSelection::OldestFirst, "n1")]
     {
         let mut bench = TestCluster::with(two());
@@ -124,7 +124,7 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
         // the oldest.
         let hosts = hosts(&bench);
         assert_eq!(hosts.len(), 2, "{hosts:?}");
-        assert!(hosts.contains(&left.to_string()), "{selection:?}: {hosts:?}");
+        assert!(hosts.contains(&survivor.to_string()), "{selection:?}: {hosts:?}");
     }
 }
 
@@ -154,7 +154,7 @@ fn the_offer_of_a_returning_agent_is_unused_until_it_is_recorded_as_reachable() 
 
 #[test]
 fn a_singleton_is_not_replaced_while_it_may_be_running() {
-    let single = |unreachable| {
+    let singleton = |unreachable| {
         let mut app = App { unreachable, ..app("/a", 1) };
         app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
         app.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
@@ -173,7 +173,7 @@ fn a_singleton_is_not_replaced_while_it_may_be_running() {
     ];
     for (strategy, seconds, moved) in rows {
         let mut bench = TestCluster::with(two());
-        bench.create(single(strategy));
+        bench.create(singleton(strategy));
         bench.finish();
         let original_host = hosts(&bench).remove(0);
         reachable(&mut bench, &original_host, false);

@@ -84,10 +84,10 @@ impl Forwarder {
 
     fn is_unresponsive(&self, server: SocketAddr) -> bool {
         let misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
-        let silent = |misses: &Timeouts| {
+        let is_silent = |misses: &Timeouts| {
             misses.count >= TIMEOUTS_MAX && misses.last.elapsed() < SKIP_DURATION
         };
-        misses.get(&server).is_some_and(silent)
+        misses.get(&server).is_some_and(is_silent)
     }
 
     fn record_result(&self, server: SocketAddr, responded: bool) {
@@ -179,11 +179,11 @@ async fn multicast(query: &Query, request: &[u8]) -> Option<Vec<u8>> {
     match timeout(MULTICAST_TIMEOUT, first).await {
         Ok(Some(response)) => Some(with_client_id(request, &response)),
         _ => {
-            let mut nothing = super::zone::empty_response(&Message::from_vec(request).ok()?);
+            let mut nxdomain = super::zone::empty_response(&Message::from_vec(request).ok()?);
             if query.query_type() != RecordType::AAAA {
-                nothing.metadata.response_code = ResponseCode::NXDomain;
+                nxdomain.metadata.response_code = ResponseCode::NXDomain;
             }
-            nothing.to_vec().ok()
+            nxdomain.to_vec().ok()
         }
     }
 }

@@ -223,7 +223,7 @@ async fn serve_connection(
 
 /// Handles arbitrary bytes as a query, for fuzzing.
 #[cfg(fuzzing)]
-pub fn answer_any(bytes: &[u8]) {
+pub fn handle_fuzz_query(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let context =
         QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };

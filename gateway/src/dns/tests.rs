@@ -60,17 +60,21 @@ async fn only_cluster_names_are_resolved_for_any_client() {
         ("example.org.", A, Refused, 0, 0),
         ("mesos.example.org.", A, Refused, 0, 0),
     ];
-    for (name, kind, code, answers, more) in rows {
+    for (name, kind, code, answers, additionals) in rows {
         let response = send_query(&dns, &dns_query(name, kind), false).await;
         assert_eq!(response.metadata.response_code, code, "{name} {kind}");
         assert_eq!(
             (response.answers.len(), response.additionals.len()),
-            (answers, more),
+            (answers, additionals),
             "{name} {kind}"
         );
         // An empty response has an authority record that sets the negative caching time.
-        let ours = code != Refused;
-        assert_eq!(response.authorities.len(), usize::from(ours && answers == 0), "{name} {kind}");
+        let authoritative = code != Refused;
+        assert_eq!(
+            response.authorities.len(),
+            usize::from(authoritative && answers == 0),
+            "{name} {kind}"
+        );
     }
 }
 
@@ -95,9 +99,12 @@ async fn oversized_udp_responses_are_truncated() {
 #[tokio::test]
 async fn invalid_queries_get_an_error_or_no_response() {
     let dns = dns(1);
-    let mut two = dns_query("web.marathon.mesos.", RecordType::A);
-    two.add_query(two.queries[0].clone());
-    assert_eq!(send_query(&dns, &two, false).await.metadata.response_code, ResponseCode::FormErr);
+    let mut two_questions = dns_query("web.marathon.mesos.", RecordType::A);
+    two_questions.add_query(two_questions.queries[0].clone());
+    assert_eq!(
+        send_query(&dns, &two_questions, false).await.metadata.response_code,
+        ResponseCode::FormErr
+    );
     let mut notify = dns_query("web.marathon.mesos.", RecordType::A);
     notify.metadata.op_code = OpCode::Notify;
     assert_eq!(send_query(&dns, &notify, false).await.metadata.response_code, ResponseCode::NotImp);
@@ -137,8 +144,8 @@ proptest! {
         let dns = dns(1);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         // Also try a valid query with a corrupted end.
-        let good = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
-        let damaged = [&good[..prefix_len.min(good.len())], &bytes].concat();
+        let valid = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
+        let damaged = [&valid[..prefix_len.min(valid.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {
             let response = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: AT }));
             prop_assert!(response.is_none_or(|response| response.len() <= PLAIN_BYTES_MAX.max(4096)));

@@ -45,9 +45,9 @@ pub(super) fn authoritative_response(names: &DnsRecords, request: &Message, at: 
     let name_exists = addresses.is_some() || targets.is_some();
     response.answers = addresses.map(|all| address_records(query, all)).unwrap_or_default();
     if let Some(targets) = targets {
-        let (services, more) = srv_records(query, &targets);
+        let (services, additionals) = srv_records(query, &targets);
         response.answers.extend(services);
-        response.additionals = more;
+        response.additionals = additionals;
     }
     // Shuffle to balance clients that only try the first record.
     response.answers.shuffle(&mut rand::rng());
@@ -81,17 +81,17 @@ fn srv_records(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record
     if ![RecordType::SRV, RecordType::ANY].contains(&query.query_type()) {
         return <_>::default();
     }
-    let (mut services, mut more) = (Vec::new(), Vec::new());
+    let (mut services, mut additionals) = (Vec::new(), Vec::new());
     for target in targets {
         let Ok(name) = Name::from_ascii(format!("{}.", target.name)) else { continue };
         let service = RData::SRV(SRV::new(0, 0, target.port, name.clone()));
         services.push(Record::from_rdata(query.name().clone(), TTL, service));
         let address = Record::from_rdata(name, TTL, address(target.ip));
-        if !more.contains(&address) {
-            more.push(address);
+        if !additionals.contains(&address) {
+            additionals.push(address);
         }
     }
-    (services, more)
+    (services, additionals)
 }
 
 /// Returns the SOA record, which sets how long clients cache negative responses.

@@ -40,10 +40,10 @@ impl Connections {
     /// Counts a connection to a backend of `target`.
     pub fn count(&self, target: &Target, server: SocketAddr) -> ConnectionGuard {
         let app = target.app.clone().filter(|_| target.options.wakes);
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *open.servers.entry(server).or_default() += 1;
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *state.servers.entry(server).or_default() += 1;
         if let Some(app) = &app {
-            let used = open.apps.entry(app.clone()).or_default();
+            let used = state.apps.entry(app.clone()).or_default();
             (used.open, used.total) = (used.open + 1, used.total + 1);
         }
         ConnectionGuard { server, app, all: self.clone() }
@@ -51,14 +51,14 @@ impl Connections {
 
     /// Returns the usage of each app that can scale to zero.
     pub fn usage(&self) -> Vec<(AppId, AppUsage)> {
-        let open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        open.apps.iter().map(|(app, used)| (app.clone(), *used)).collect()
+        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.apps.iter().map(|(app, used)| (app.clone(), *used)).collect()
     }
 
     /// Drops the counts of deleted apps that have no open connections.
     pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        open.apps.retain(|app, used| used.open > 0 || is_there(app));
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.apps.retain(|app, used| used.open > 0 || is_there(app));
     }
 
     /// Returns the backends of a target in order of preference for this client.
@@ -80,10 +80,10 @@ impl Connections {
         match target.options.balance {
             Balance::Random => {}
             Balance::LeastConnections => {
-                let open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-                let open = &open.servers;
+                let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let state = &state.servers;
                 servers
-                    .sort_by_key(|server| open.get(&server.address).copied().unwrap_or_default());
+                    .sort_by_key(|server| state.get(&server.address).copied().unwrap_or_default());
             }
             // Rendezvous hashing: adding or removing a task only remaps that task's own clients.
             Balance::Client => servers.sort_by_key(|server| {
@@ -98,14 +98,14 @@ impl Connections {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let mut open = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = open.servers.get_mut(&self.server) {
+        let mut state = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = state.servers.get_mut(&self.server) {
             *count -= 1;
             if *count == 0 {
-                open.servers.remove(&self.server);
+                state.servers.remove(&self.server);
             }
         }
-        if let Some(used) = self.app.as_ref().and_then(|app| open.apps.get_mut(app)) {
+        if let Some(used) = self.app.as_ref().and_then(|app| state.apps.get_mut(app)) {
             used.open -= 1;
         }
     }

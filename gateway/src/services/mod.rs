@@ -71,17 +71,17 @@ impl Services {
         let (occupied_tx, occupied) = watch::channel(BTreeSet::new());
         let (applied_tx, serves) = watch::channel(0);
         let (raised, alert) = watch::channel(None);
-        let (watchlist_tx, watched) = watch::channel(Watchlist::new());
-        let (found, silent) = watch::channel(UnreachableNodes::default());
-        let relay = Arc::new(Relay::new(run_dir, silent.clone()));
-        let (leaves, left) = watch::channel(false);
+        let (watchlist_tx, watchlist_rx) = watch::channel(Watchlist::new());
+        let (unreachable_tx, unreachable_rx) = watch::channel(UnreachableNodes::default());
+        let relay = Arc::new(Relay::new(run_dir, unreachable_rx.clone()));
+        let (draining_tx, draining_rx) = watch::channel(false);
         let (mut keeping, loop_relay) = (JoinSet::new(), relay.clone());
         let listeners = ServiceListeners::new(run_dir);
-        keeping.spawn(reachability::watch_nodes(watched, found));
-        let peers = PeerNodes { watchlist: watchlist_tx, unreachable: silent };
+        keeping.spawn(reachability::watch_nodes(watchlist_rx, unreachable_tx));
+        let peers = PeerNodes { watchlist: watchlist_tx, unreachable: unreachable_rx };
         let reports = Reports { occupied: occupied_tx, applied_version: applied_tx, alert: raised };
         keeping.spawn(async move {
-            reconcile_loop(&loop_relay, listeners, (source, peers), reports, left).await
+            reconcile_loop(&loop_relay, listeners, (source, peers), reports, draining_rx).await
         });
         Self {
             sources,
@@ -89,7 +89,7 @@ impl Services {
             applied_version: serves,
             alert,
             relay,
-            draining: leaves,
+            draining: draining_tx,
             tasks: keeping,
         }
     }
@@ -175,10 +175,10 @@ async fn reconcile_loop(
     mut listeners: ServiceListeners,
     (mut sources, mut peers): (watch::Receiver<Sources>, PeerNodes),
     Reports { occupied, applied_version: serves, alert }: Reports,
-    mut leaves: watch::Receiver<bool>,
+    mut draining: watch::Receiver<bool>,
 ) {
-    let (mut last, mut left) = (None, None);
-    let (mut known_silent, mut checked) = (BTreeSet::new(), Instant::now());
+    let (mut last, mut draining_since) = (None, None);
+    let (mut known_silent, mut last_check) = (BTreeSet::new(), Instant::now());
     loop {
         let now = sources.borrow_and_update().clone();
         let table = now.node.services.as_deref();
@@ -189,24 +189,27 @@ async fn reconcile_loop(
             listeners.invalidate_rules();
             last = None;
         }
-        let UnreachableNodes { all: silent, never_reached: never } =
+        let UnreachableNodes { all: unreachable, never_reached } =
             peers.unreachable.borrow_and_update().clone();
         let observed = if has_ports {
-            observe_host(&listeners, silent.clone())
+            observe_host(&listeners, unreachable.clone())
         } else {
             HostObservation::default()
         };
         let plan = Plan::of(&now.table, &now.node, &observed);
         let networks = cluster_networks(&now);
         if last.as_ref() != Some(&(plan.clone(), networks.clone())) {
-            relay.set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
-            let failed_ports = match left {
+            relay
+                .set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
+            let failed_ports = match draining_since {
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
-                None => listeners.apply_plan(table.unwrap_or_default(), &plan, &networks, relay).await,
+                None => {
+                    listeners.apply_plan(table.unwrap_or_default(), &plan, &networks, relay).await
+                }
             };
-            let others = failed_ports.iter().flatten().copied();
-            let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(others).collect();
+            let failed = failed_ports.iter().flatten().copied();
+            let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(failed).collect();
             occupied.send_if_modified(|current| {
                 let changed = *current != occupied_now;
                 *current = occupied_now;
@@ -216,7 +219,8 @@ async fn reconcile_loop(
             // may be free by then.
             last = failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, networks));
         }
-        let newly_unreachable: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
+        let newly_unreachable: Vec<IpAddr> =
+            unreachable.difference(&known_silent).copied().collect();
         if !newly_unreachable.is_empty() {
             // Delete the conntrack entries, so that clients notice the broken connections
             // immediately.
@@ -224,14 +228,14 @@ async fn reconcile_loop(
                 spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows))
                     .await;
         }
-        known_silent = silent;
+        known_silent = unreachable;
         relay.close_idle();
         serves.send_if_modified(|current| std::mem::replace(current, now.version) != now.version);
-        let raised = &listeners.alert.clone().or_else(|| unreachable_alert(&never));
+        let raised = &listeners.alert.clone().or_else(|| unreachable_alert(&never_reached));
         alert.send_if_modified(|current| std::mem::replace(current, raised.clone()) != *raised);
         // Check the firewall last, so that reading its rules does not delay an update.
-        if has_ports && checked.elapsed() > FIREWALL_POLL_INTERVAL {
-            checked = Instant::now();
+        if has_ports && last_check.elapsed() > FIREWALL_POLL_INTERVAL {
+            last_check = Instant::now();
             if listeners.refresh_firewall().await {
                 last = None;
                 continue;
@@ -241,10 +245,12 @@ async fn reconcile_loop(
         tokio::select! {
             changed = sources.changed() => if changed.is_err() { return },
             Ok(()) = peers.unreachable.changed() => {}
-            Ok(()) = leaves.changed() => left = Some(Instant::now()),
+            Ok(()) = draining.changed() => draining_since = Some(Instant::now()),
             () = sleep(POLL_INTERVAL), if has_ports => {}
         }
-        if left.is_some_and(|left| left.elapsed() > ACCEPT_GRACE_PERIOD) {
+        if draining_since
+            .is_some_and(|draining_since| draining_since.elapsed() > ACCEPT_GRACE_PERIOD)
+        {
             listeners.close().await;
         }
     }
@@ -252,17 +258,17 @@ async fn reconcile_loop(
 
 /// Returns the ports that other processes use. If the kernel query fails, the sets are empty rather
 /// than filled from a stale earlier result.
-fn observe_host(listeners: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
+fn observe_host(listeners: &ServiceListeners, unreachable: BTreeSet<IpAddr>) -> HostObservation {
     let used_ports = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
-    let foreign =
+    let foreign_ports =
         |tcp| used_ports(tcp).filter(move |port| !listeners.is_bound(tcp, *port)).collect();
-    HostObservation { tcp: foreign(true), udp: foreign(false), unreachable: silent }
+    HostObservation { tcp: foreign_ports(true), udp: foreign_ports(false), unreachable }
 }
 
-fn unreachable_alert(never: &BTreeSet<IpAddr>) -> Option<HostAlert> {
-    let detail = never.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
+fn unreachable_alert(never_reached: &BTreeSet<IpAddr>) -> Option<HostAlert> {
+    let detail = never_reached.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
     let kind = HostAlertKind::PeerUnreachable;
-    (!never.is_empty()).then(|| HostAlert { kind, detail, command: String::new() })
+    (!never_reached.is_empty()).then(|| HostAlert { kind, detail, command: String::new() })
 }
 
 fn delete_node_flows(ip: IpAddr) {

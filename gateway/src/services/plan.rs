@@ -136,7 +136,7 @@ impl Plan {
                             continue;
                         }
                         match ports.entry((transport, number)) {
-                            Entry::Vacant(free) => _ = free.insert(target(transport)),
+                            Entry::Vacant(entry) => _ = entry.insert(target(transport)),
                             Entry::Occupied(mut shared) => {
                                 shared.get_mut().servers.extend(target(transport).servers);
                             }
@@ -194,8 +194,8 @@ impl LocalNode<'_> {
     /// Returns whether a task of the service runs on this node with `number` as its port at index
     /// `at`.
     fn has_local_task_on(&self, service: &Service, at: usize, number: u16) -> bool {
-        let has = |task: &Backend| task.ports.get(at) == Some(&number);
-        service.backends.iter().any(|task| is_local(task, self.network) && has(task))
+        let has_port = |task: &Backend| task.ports.get(at) == Some(&number);
+        service.backends.iter().any(|task| is_local(task, self.network) && has_port(task))
     }
 
     fn servers(&self, service: &Service, at: usize, transport: Transport) -> Vec<ResolvedBackend> {

@@ -132,7 +132,7 @@ async fn probe_tcp(ip: Ipv4Addr, port: u16) -> bool {
 /// Pings the nodes in `watchlist` and publishes those that do not respond.
 pub(super) async fn watch_nodes(
     mut watchlist: watch::Receiver<Watchlist>,
-    silent: watch::Sender<UnreachableNodes>,
+    unreachable: watch::Sender<UnreachableNodes>,
 ) {
     let Ok(socket) = PingSocket::open() else { return };
     let mut peers = Peers::default();
@@ -169,7 +169,7 @@ pub(super) async fn watch_nodes(
             }
         }
         let now = peers.unreachable();
-        silent.send_if_modified(|current| {
+        unreachable.send_if_modified(|current| {
             let changed = *current != now;
             *current = now;
             changed
@@ -203,8 +203,8 @@ impl PingSocket {
         let mut packet = [0; 128];
         loop {
             let length = self.socket.recv(&mut packet).await?;
-            if let Some(found) = echo(&packet[..length], self.id) {
-                return Ok(found);
+            if let Some(reply) = echo(&packet[..length], self.id) {
+                return Ok(reply);
             }
         }
     }

@@ -53,22 +53,23 @@ pub(super) struct RoutingState {
 
 impl RoutingState {
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
-        let inside =
+        let is_internal =
             || client.is_loopback() || self.cluster_networks.iter().any(|net| net.contains(client));
-        let open = target.options.open_to == PortExposure::Network;
-        (open && Cidr::list_admits(&target.clients, client.to_canonical())) || inside()
+        let is_exposed = target.options.open_to == PortExposure::Network;
+        (is_exposed && Cidr::allow_list_permits(&target.clients, client.to_canonical()))
+            || is_internal()
     }
 }
 
 impl Relay {
-    /// Creates the proxy. `silent` receives the set of unreachable nodes.
-    pub fn new(run_dir: &Path, silent: watch::Receiver<UnreachableNodes>) -> Self {
+    /// Creates the proxy. `unreachable` receives the set of unreachable nodes.
+    pub fn new(run_dir: &Path, unreachable: watch::Receiver<UnreachableNodes>) -> Self {
         let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let (routing, connections) =
             (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
         let web =
-            HttpProxy::new(routing.clone(), connections.clone(), silent, waker.clone()).into();
+            HttpProxy::new(routing.clone(), connections.clone(), unreachable, waker.clone()).into();
         Self { state: routing, connections, http: web, waker, connection_slots }
     }
 
@@ -120,7 +121,8 @@ impl Relay {
         // A connection to a loopback address comes from this host, whatever its source address.
         let is_loopback = client.local_addr()?.ip().to_canonical().is_loopback();
         let client_ip = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
-        let may_enter = |target: &Target| !target.is_internal() || routing.accepts(target, client_ip);
+        let may_enter =
+            |target: &Target| !target.is_internal() || routing.accepts(target, client_ip);
         let Some(target) = target.filter(|target| may_enter(target)) else {
             return refuse(&client);
         };
@@ -155,9 +157,9 @@ impl Relay {
         let started = Instant::now();
         let mut servers = self.connections.ranked(&target, from.ip());
         servers.truncate(ATTEMPTS_MAX);
-        let mut left = servers.into_iter();
+        let mut remaining = servers.into_iter();
         loop {
-            let Some(server) = left.next() else {
+            let Some(server) = remaining.next() else {
                 // A newly started task may not be listening yet.
                 if !target.options.wakes || started.elapsed() > LISTEN_TIMEOUT {
                     break;
@@ -168,10 +170,10 @@ impl Relay {
                     break;
                 };
                 target = present;
-                left = self.connections.ranked(&target, from.ip()).into_iter();
+                remaining = self.connections.ranked(&target, from.ip()).into_iter();
                 continue;
             };
-            let counted = self.connections.count(&target, server.address);
+            let guard = self.connections.count(&target, server.address);
             let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(server.address));
             let Ok(Ok(mut stream)) = connecting.await else {
                 // Nothing was sent yet, so another task can take the connection.
@@ -183,7 +185,7 @@ impl Relay {
                 stream.write_all(proxy_protocol_header(from, destination).as_bytes()).await?;
             }
             let result = forward_tcp(client, stream).await;
-            drop(counted);
+            drop(guard);
             return result;
         }
         refuse(&client)
@@ -192,8 +194,8 @@ impl Relay {
     /// Wakes the app and returns the port's target once a task is running.
     async fn wake_target(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
         let lookup = |routing: &RoutingState| {
-            let found = routing.plan.ports.get(&(Transport::Tcp, port))?;
-            (!found.servers.is_empty()).then(|| found.clone())
+            let port_target = routing.plan.ports.get(&(Transport::Tcp, port))?;
+            (!port_target.servers.is_empty()).then(|| port_target.clone())
         };
         self.waker.wake(target.app.as_ref()?, || self.state(), lookup).await
     }
@@ -280,15 +282,17 @@ mod tests {
 
     #[test]
     fn a_cidr_contains_the_addresses_with_its_prefix() {
-        let holds = |net: &str, bits: u8, ip: &str| {
+        let contains = |net: &str, bits: u8, ip: &str| {
             let network = Cidr::parse(&format!("{net}/{bits}")).expect("a network");
             network.contains(ip.parse().expect("an address"))
         };
-        assert!(holds("10.228.0.1", 22, "10.228.3.255") && !holds("10.228.0.1", 22, "10.228.4.0"));
-        assert!(holds("10.0.0.1", 32, "10.0.0.1") && !holds("10.0.0.1", 32, "10.0.0.2"));
-        assert!(holds("10.0.0.1", 0, "192.0.2.1") && !holds("10.0.0.1", 0, "::1"));
+        assert!(
+            contains("10.228.0.1", 22, "10.228.3.255") && !contains("10.228.0.1", 22, "10.228.4.0")
+        );
+        assert!(contains("10.0.0.1", 32, "10.0.0.1") && !contains("10.0.0.1", 32, "10.0.0.2"));
+        assert!(contains("10.0.0.1", 0, "192.0.2.1") && !contains("10.0.0.1", 0, "::1"));
         assert!(["10.0.0.1/33", "10.0/8", "a", ""].iter().all(|bad| Cidr::parse(bad).is_none()));
-        assert!(holds("fd00::1", 128, "fd00::1") && !holds("fd00::1", 128, "fd00::2"));
+        assert!(contains("fd00::1", 128, "fd00::1") && !contains("fd00::1", 128, "fd00::2"));
     }
 
     #[test]

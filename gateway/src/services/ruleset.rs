@@ -68,12 +68,17 @@ pub(super) struct Ruleset {
 }
 
 impl Ruleset {
-    /// Builds the rules for a plan. `inside` lists the cluster-internal networks, and `forwards` is
+    /// Builds the rules for a plan. `internal_networks` lists the cluster-internal networks, and `forwards` is
     /// whether the kernel may forward packets.
-    pub fn of(plan: &Plan, relays: &RelayPorts, inside: &[String], forwards: bool) -> Ruleset {
+    pub fn of(
+        plan: &Plan,
+        relays: &RelayPorts,
+        internal_networks: &[String],
+        forwards: bool,
+    ) -> Ruleset {
         let mut rules = Ruleset::default();
         let mut element = |set, element: String| rules.elements.insert((set, element));
-        inside.iter().for_each(|network| _ = element("inside", network.clone()));
+        internal_networks.iter().for_each(|network| _ = element("inside", network.clone()));
         for ((transport, port), target) in &plan.ports {
             let (kind, relay) = match transport {
                 Transport::Tcp => ("tcp", Some(relays.tcp)),
@@ -126,9 +131,9 @@ impl Ruleset {
                 let _ = writeln!(text, "add rule {table} {name} {rule}");
             }
         }
-        for (operation, some, others) in [("delete", before, self), ("add", self, before)] {
+        for (operation, source, excluded) in [("delete", before, self), ("add", self, before)] {
             let mut changed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-            for (set, element) in some.elements.difference(&others.elements) {
+            for (set, element) in source.elements.difference(&excluded.elements) {
                 changed.entry(set).or_default().push(element);
             }
             for (set, elements) in changed {
@@ -272,18 +277,18 @@ mod tests {
             text.lines().filter_map(|line| line.strip_prefix(&start)).map(str::to_string).collect()
         };
         let relayed = "meta l4proto tcp redirect to :4000";
-        let both = "0 : 10.0.0.2 . 31000, 1 : 10.0.0.3 . 31000";
+        let backends = "0 : 10.0.0.2 . 31000, 1 : 10.0.0.3 . 31000";
         let dnat_rule = |count: u8, to: &str| {
             format!(
                 "meta nfproto ipv4 meta l4proto tcp dnat ip to numgen random mod {count} map {{ {to} }}"
             )
         };
-        assert_eq!(rule(&text, "tcp_80"), [dnat_rule(2, both), relayed.into()]);
+        assert_eq!(rule(&text, "tcp_80"), [dnat_rule(2, backends), relayed.into()]);
         assert_eq!(rule(&text, "tcp_relay_4000"), [relayed]);
-        let inside = "meta nfproto ipv4 ip saddr != @inside return".to_string();
+        let internal_only = "meta nfproto ipv4 ip saddr != @inside return".to_string();
         assert_eq!(
             rule(&text, "tcp_83"),
-            [inside, dnat_rule(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
+            [internal_only, dnat_rule(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
         );
         assert!(text.contains("81 : goto tcp_relay_4000, 82 : goto tcp_relay_4000"), "{text}");
         // A firewall drops the packets that this host forwards.
@@ -309,13 +314,13 @@ mod tests {
         let before = rules(&plan(&[(80, &["10.0.0.2:31000"], <_>::default())]), true);
         assert_eq!(before.script("inet t", Some(&before)), "");
         let web = (80, &["10.0.0.3:31000"][..], <_>::default());
-        let more = rules(&plan(&[web, (81, &["10.0.0.2:31001"], <_>::default())]), true);
-        let text = more.script("inet t", Some(&before));
+        let extended = rules(&plan(&[web, (81, &["10.0.0.2:31001"], <_>::default())]), true);
+        let text = extended.script("inet t", Some(&before));
         assert!(text.starts_with("flush chain inet t tcp_80\n"), "{text}");
         assert!(text.contains("add chain inet t tcp_81\n"), "{text}");
         assert!(text.contains("delete element inet t remote { 10.0.0.2 . 31000 }"), "{text}");
         assert!(!text.contains("delete table"), "{text}");
-        let less = before.script("inet t", Some(&more));
-        assert!(less.ends_with("delete chain inet t tcp_81\n"), "{less}");
+        let removal = before.script("inet t", Some(&extended));
+        assert!(removal.ends_with("delete chain inet t tcp_81\n"), "{removal}");
     }
 }

@@ -119,7 +119,7 @@ impl ServiceListeners {
     /// Returns whether the installed rules were removed, for example by an administrator or by a
     /// firewall at startup.
     pub fn lost_rules(&self) -> bool {
-        self.ruleset.as_ref().is_some_and(|(table, _)| has_table(table).is_ok_and(|has| !has))
+        self.ruleset.as_ref().is_some_and(|(table, _)| has_table(table).is_ok_and(|exists| !exists))
     }
 
     /// Makes the next pass rewrite all rules.
@@ -143,8 +143,11 @@ impl ServiceListeners {
             return Ok(());
         }
         self.open_relays(plan, relay).map_err(NftError::Run)?;
-        let cluster_networks: Vec<String> =
-            cluster_networks.iter().filter(|network| network.is_ipv4()).map(Cidr::to_string).collect();
+        let cluster_networks: Vec<String> = cluster_networks
+            .iter()
+            .filter(|network| network.is_ipv4())
+            .map(Cidr::to_string)
+            .collect();
         let forwards =
             !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &cluster_networks, forwards);

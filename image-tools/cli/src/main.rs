@@ -259,7 +259,7 @@ fn find_binary(explicit: Option<PathBuf>, name: &str, board: Board) -> Result<Pa
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or("target".into(), PathBuf::from);
     let paths = board.targets().map(|triple| target.join(triple).join("release").join(name));
-    let modified = |path: &&PathBuf| path.metadata().and_then(|about| about.modified()).ok();
+    let modified = |path: &&PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
     let newest = paths.iter().filter(|path| modified(path).is_some()).max_by_key(modified);
     let Some(path) = newest else {
         let (flag, cpu) = (name.trim_start_matches("bramble-"), board.cpu());
@@ -288,7 +288,9 @@ fn build(args: BuildArgs) -> Result<()> {
     };
     let built = build::build(&options, &Progress::steps(build::STEPS))?;
     let bytes = |path: &Path| {
-        path.metadata().map(|found| found.len()).context("failed to read the update file's size")
+        path.metadata()
+            .map(|metadata| metadata.len())
+            .context("failed to read the update file's size")
     };
     if args.json {
         let packages: serde_json::Map<_, _> = built
@@ -316,9 +318,13 @@ fn build(args: BuildArgs) -> Result<()> {
 }
 
 impl SettingsArgs {
-    fn card_options(self, cluster: Option<String>, keys: PathBuf) -> Result<card::CardOptions> {
+    fn boot_disk_options(
+        self,
+        cluster: Option<String>,
+        keys: PathBuf,
+    ) -> Result<card::BootDiskOptions> {
         let bramble = self.bramble.clone().map(PathBuf::from);
-        Ok(card::CardOptions { settings: self.read()?, cluster, keys, bramble })
+        Ok(card::BootDiskOptions { settings: self.read()?, cluster, keys, bramble })
     }
 
     fn read(self) -> Result<Settings> {
@@ -363,14 +369,14 @@ impl SettingsArgs {
 }
 
 fn configure(args: ConfigureArgs) -> Result<()> {
-    let mut options = args.settings.card_options(args.cluster, args.keys)?;
+    let mut options = args.settings.boot_disk_options(args.cluster, args.keys)?;
     options.settings.unset = args.unset;
     print_lines(&card::configure(&args.image, options)?);
     Ok(())
 }
 
 fn flash(args: FlashArgs) -> Result<()> {
-    let options = args.settings.card_options(args.cluster, args.keys)?;
+    let options = args.settings.boot_disk_options(args.cluster, args.keys)?;
     print_lines(&card::flash(&args.image, &args.device, options)?);
     Ok(())
 }
@@ -389,20 +395,20 @@ fn make_box(args: BoxArgs) -> Result<()> {
 
 fn print_manifest(args: ManifestArgs) -> Result<()> {
     // The default is today's date in UTC, according to the host clock.
-    let form = time::macros::format_description!("[year]-[month]-[day]");
+    let date_format = time::macros::format_description!("[year]-[month]-[day]");
     let date = match args.date {
         None => time::OffsetDateTime::now_utc().date(),
-        Some(text) => time::Date::parse(&text, &form).ok().with_context(|| {
+        Some(text) => time::Date::parse(&text, &date_format).ok().with_context(|| {
             format!("invalid --date {text:?}: expected a date such as 2026-11-28")
         })?,
     };
-    let date = date.format(&form)?;
+    let date = date.format(&date_format)?;
     if !args.url.contains("://") {
         bail!("invalid --url {:?}: expected a URL such as https://example.org/images", args.url);
     }
     let (url, version) = (args.url.as_str(), args.release.as_str());
-    let about = manifest::ReleaseInfo { url, version, date: &date, pi_5: args.pi_5 };
-    let list = manifest::make(&args.images, &about)?;
+    let release = manifest::ReleaseInfo { url, version, date: &date, pi_5: args.pi_5 };
+    let list = manifest::make(&args.images, &release)?;
     println!("{}", serde_json::to_string_pretty(&list)?);
     Ok(())
 }

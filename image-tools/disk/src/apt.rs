@@ -205,10 +205,10 @@ impl Apt {
         // directory.
         let mut command = self.command("apt-get");
         command.current_dir(&self.root).args(["download", "--print-uris"]);
-        let listed = run(command.args(names))?;
-        let listed = String::from_utf8_lossy(&listed).into_owned();
+        let output = run(command.args(names))?;
+        let output = String::from_utf8_lossy(&output).into_owned();
         // 'URI' FILE SIZE DIGEST
-        let files: Vec<(String, u64)> = listed
+        let files: Vec<(String, u64)> = output
             .lines()
             .filter_map(|line| {
                 let mut fields = line.split(' ').skip(1);
@@ -216,7 +216,7 @@ impl Apt {
             })
             .collect();
         let is_cached = |(file, size): &(String, u64)| {
-            self.packages.join(file).metadata().is_ok_and(|found| found.len() == *size)
+            self.packages.join(file).metadata().is_ok_and(|metadata| metadata.len() == *size)
         };
         if !files.iter().all(is_cached) {
             // apt verifies what it downloads, and skips complete files.
@@ -267,14 +267,14 @@ fn host_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let format = "$(REPO_URI) $(RELEASE) $(COMPONENT) $(ORIGIN)";
     let mut command = tool("apt-get");
     command.args(["indextargets", "--format", format, "Created-By: Packages"]);
-    let listed = run(&mut command)?;
-    let listed = String::from_utf8_lossy(&listed);
+    let output = run(&mut command)?;
+    let output = String::from_utf8_lossy(&output);
     if let Some(suite) = suite {
         let text =
             format!("this board needs a kernel from Debian {suite}. Build the image on Debian");
-        return source_of_suite(&listed, suite).ok_or(DiskError::Refused(text));
+        return source_of_suite(&output, suite).ok_or(DiskError::Refused(text));
     }
-    let sources = sources_of(&listed);
+    let sources = sources_of(&output);
     if sources.is_empty() {
         let text = "apt has no source with a main component. Run apt-get update first";
         return Err(DiskError::Refused(text.into()));
@@ -283,8 +283,8 @@ fn host_sources(suite: Option<&str>) -> Result<String, DiskError> {
 }
 
 /// Returns the source for `suite` on the mirror that serves the host's Debian release.
-fn source_of_suite(listed: &str, suite: &str) -> Option<String> {
-    listed.lines().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+fn source_of_suite(listing: &str, suite: &str) -> Option<String> {
+    listing.lines().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [uri, release, "main", "Debian"] if !release.ends_with("-security") => {
             Some(format!("deb {uri} {suite} main {FIRMWARE_COMPONENT}\n"))
         }
@@ -292,10 +292,10 @@ fn source_of_suite(listed: &str, suite: &str) -> Option<String> {
     })
 }
 
-fn sources_of(listed: &str) -> String {
+fn sources_of(listing: &str) -> String {
     const DISTRIBUTIONS: [&str; 4] = ["Debian", "Ubuntu", "Raspbian", "Raspberry Pi Foundation"];
     let mut sources = BTreeSet::new();
-    for line in listed.lines() {
+    for line in listing.lines() {
         let mut fields = line.splitn(4, ' ');
         let (Some(uri), Some(release), Some("main")) =
             (fields.next(), fields.next(), fields.next())
@@ -315,18 +315,18 @@ mod tests {
 
     #[test]
     fn sources_are_the_distributions_own() {
-        let listed = "mirror://a/debian/ bookworm main Debian\n\
+        let listing = "mirror://a/debian/ bookworm main Debian\n\
                       mirror://a/debian/ bookworm contrib Debian\n\
                       mirror://b/vendor main main Vendor Inc\n\
                       mirror://a/debian/ bookworm-updates main Debian\n\
                       mirror://a/debian/ bookworm main Debian\n";
         assert_eq!(
-            sources_of(listed),
+            sources_of(listing),
             "deb mirror://a/debian/ bookworm main non-free-firmware\n\
              deb mirror://a/debian/ bookworm-updates main non-free-firmware\n"
         );
         assert_eq!(sources_of(""), "");
-        let other = source_of_suite(listed, "next");
+        let other = source_of_suite(listing, "next");
         assert_eq!(other.unwrap(), "deb mirror://a/debian/ next main non-free-firmware\n");
     }
 }

@@ -339,8 +339,8 @@ impl Board {
     }
 
     pub fn programs(self) -> impl Iterator<Item = &'static Program> {
-        let more = if self.is_pi() { PROGRAMS_PI } else { &[] };
-        PROGRAMS.iter().chain(more)
+        let board_programs = if self.is_pi() { PROGRAMS_PI } else { &[] };
+        PROGRAMS.iter().chain(board_programs)
     }
 
     /// Returns the firmware and boot loader packages. Their dependencies are not needed.
@@ -355,8 +355,8 @@ impl Board {
 
     /// Returns the modules to load on every boot, before searching for the boot disk.
     pub fn first_modules(self) -> impl Iterator<Item = &'static str> {
-        let more = if self.is_pi() { RESTART_PI } else { &[] };
-        FILE_SYSTEMS.iter().chain(more).copied()
+        let board_modules = if self.is_pi() { RESTART_PI } else { &[] };
+        FILE_SYSTEMS.iter().chain(board_modules).copied()
     }
 
     /// Returns the modules to load after `first_modules`, until the boot disk appears.

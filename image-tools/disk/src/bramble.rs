@@ -87,9 +87,9 @@ pub fn check(explicit: Option<&Path>, settings: &Settings) -> Result<(), DiskErr
             command.env_remove(name);
         }
     }
-    let who = binary.display();
+    let binary_name = binary.display();
     let (status, stderr) = run_with_input(&mut command, &text)
-        .with_context(|| format!("failed to validate the settings with {who}"))?;
+        .with_context(|| format!("failed to validate the settings with {binary_name}"))?;
     if status.is_some_and(|status| status.success()) {
         return Ok(());
     }
@@ -97,14 +97,17 @@ pub fn check(explicit: Option<&Path>, settings: &Settings) -> Result<(), DiskErr
     let stderr = stderr.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
     Err(DiskError::Refused(match status {
         None => {
-            format!("{who} did not validate the settings within {} s", RESPONSE_TIMEOUT.as_secs())
+            format!(
+                "{binary_name} did not validate the settings within {} s",
+                RESPONSE_TIMEOUT.as_secs()
+            )
         }
         Some(status) if stderr.is_empty() => {
-            format!("{who} failed ({status}) while validating the settings")
+            format!("{binary_name} failed ({status}) while validating the settings")
         }
         Some(_) => {
             format!(
-                "invalid settings: {stderr} (validated by {who}; use --bramble to choose \
+                "invalid settings: {stderr} (validated by {binary_name}; use --bramble to choose \
                  another binary)"
             )
         }
@@ -163,23 +166,23 @@ mod tests {
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         let found = super::find_binary(Some(&binary)).unwrap();
         assert_eq!(found, Some(binary.canonicalize().unwrap()));
-        let with = |value: &str| Settings {
+        let settings_with = |value: &str| Settings {
             bramble: vec![("agent-timeout".into(), value.into())],
             ..Settings::default()
         };
         let check = |settings: &Settings| check(Some(&binary), settings);
-        assert!(check(&with("90s")).is_ok());
-        let error = check(&with("lots")).unwrap_err().to_string();
+        assert!(check(&settings_with("90s")).is_ok());
+        let error = check(&settings_with("lots")).unwrap_err().to_string();
         assert!(error.starts_with("invalid settings: a is \"lots\": write a time"), "{error}");
         // `gateway` depends on settings on the card and is not passed to bramble.
         let gateway = Some("192.168.1.1".to_string());
-        assert!(check(&Settings { gateway, ..with("90s") }).is_ok());
+        assert!(check(&Settings { gateway, ..settings_with("90s") }).is_ok());
         fs::write(&binary, "#!/bin/sh\nkill -9 $$\n").unwrap();
-        let error = check(&with("90s")).unwrap_err().to_string();
+        let error = check(&settings_with("90s")).unwrap_err().to_string();
         assert!(error.contains("failed (signal: 9"), "{error}");
         // bramble is not run if there are no settings for it to validate.
-        let nothing = Path::new("/nothing");
-        assert!(super::check(Some(nothing), &Settings::default()).is_ok());
-        assert!(super::check(Some(nothing), &with("90s")).is_err());
+        let missing = Path::new("/nothing");
+        assert!(super::check(Some(missing), &Settings::default()).is_ok());
+        assert!(super::check(Some(missing), &settings_with("90s")).is_err());
     }
 }

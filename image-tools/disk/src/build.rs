@@ -193,8 +193,8 @@ fn check_programs(options: &BuildOptions) -> Result<(), DiskError> {
 
 /// Validates a release name, which appears in tables and boot loader files.
 fn check_release(name: &str) -> Result<(), DiskError> {
-    let good = |c: char| c.is_ascii_alphanumeric() || ".-_+~".contains(c);
-    if (1..=RELEASE_LETTERS_MAX).contains(&name.len()) && name.chars().all(good) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_+~".contains(c);
+    if (1..=RELEASE_LETTERS_MAX).contains(&name.len()) && name.chars().all(is_allowed) {
         return Ok(());
     }
     let text = format!(
@@ -322,11 +322,11 @@ fn write_disk(
     data::make(work.top(), &file_system, data.1.end - data.1.start, &options.preload)?;
     copy_into(&file_system, &mut disk, data.1.start)?;
     let table = [config, a, b, data].map(|(kind, bytes)| Partition::new(kind, bytes));
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     for partition in table {
-        found.push(partition.map_err(|error| DiskError::Mbr(path.display().to_string(), error))?);
+        entries.push(partition.map_err(|error| DiskError::Mbr(path.display().to_string(), error))?);
     }
-    let table: [Partition; 4] = found.try_into().expect("the table has four partitions");
+    let table: [Partition; 4] = entries.try_into().expect("the table has four partitions");
     let code = bios.as_ref().map_or(&[][..], |bios| &bios.code);
     let first = mbr::write(code, options.board.disk_signature(), &table);
     let core = bios.as_ref().map_or(&[][..], |bios| &bios.core);
@@ -348,17 +348,17 @@ fn first_partition(
     match &parts.pi {
         Some(pi) => {
             pi.add_to_config_partition(&mut first);
-            let choice = boot::write_autoboot(boot::BootChoice::permanent(Slot::A)).into_bytes();
-            first.add(layout::AUTOBOOT_FILE, Content::Bytes(choice));
+            let autoboot = boot::write_autoboot(boot::BootChoice::permanent(Slot::A)).into_bytes();
+            first.add(layout::AUTOBOOT_FILE, Content::Bytes(autoboot));
         }
         None => {
             let (path, binary) = grub::uefi(options.board, &parts.firmware, work.top())?;
             first.add(path, Content::Bytes(binary));
             let text = grub::configuration(options.board);
             first.add(layout::GRUB_CONFIG_FILE, Content::Bytes(text.into_bytes()));
-            let choice = boot::write_grub(None, boot::BootChoice::permanent(Slot::A));
-            let choice = choice.expect("two slots fit into an empty block");
-            first.add(layout::GRUB_ENVIRONMENT_FILE, Content::Bytes(choice));
+            let autoboot = boot::write_grub(None, boot::BootChoice::permanent(Slot::A));
+            let autoboot = autoboot.expect("two slots fit into an empty block");
+            first.add(layout::GRUB_ENVIRONMENT_FILE, Content::Bytes(autoboot));
         }
     }
     Ok(first)

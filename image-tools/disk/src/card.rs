@@ -2,7 +2,7 @@
 
 use super::bramble;
 use super::cluster::{
-    BootstrapWrite, CardRole, ClusterKeys, OverwrittenBootstrap, cluster_name_of, token_of,
+    BootDiskRole, BootstrapWrite, ClusterKeys, OverwrittenBootstrap, cluster_name_of, token_of,
 };
 use super::configure::Changes;
 use super::error::DiskError;
@@ -14,7 +14,7 @@ use bramble_image_format::layout;
 use std::path::{Path, PathBuf};
 
 /// The settings, and the cluster to join.
-pub struct CardOptions {
+pub struct BootDiskOptions {
     pub settings: Settings,
     /// The cluster whose keys are written to the card.
     pub cluster: Option<String>,
@@ -29,8 +29,8 @@ pub struct CardOptions {
 /// # Errors
 /// No settings were given, the keys or the card are missing, or the settings are invalid. Nothing
 /// is modified in these cases.
-pub fn configure(path: &Path, options: CardOptions) -> Result<Vec<String>, DiskError> {
-    let CardOptions { mut settings, cluster, keys, bramble } = options;
+pub fn configure(path: &Path, options: BootDiskOptions) -> Result<Vec<String>, DiskError> {
+    let BootDiskOptions { mut settings, cluster, keys, bramble } = options;
     match &cluster {
         Some(name) if settings.token.is_none() => {
             ClusterKeys::new(name, &keys).apply_token(&mut settings)?
@@ -64,7 +64,11 @@ pub fn configure(path: &Path, options: CardOptions) -> Result<Vec<String>, DiskE
 /// # Errors
 /// If the image, keys or card are missing or invalid, nothing is written. If a write fails, the
 /// card is left unbootable.
-pub fn flash(image: &Path, device: &Path, options: CardOptions) -> Result<Vec<String>, DiskError> {
+pub fn flash(
+    image: &Path,
+    device: &Path,
+    options: BootDiskOptions,
+) -> Result<Vec<String>, DiskError> {
     let mut changes = Changes { settings: options.settings, bootstrap_file: None };
     let image = Image::open(image)?;
     let mut target = Target::open(device)?;
@@ -81,34 +85,35 @@ pub fn flash(image: &Path, device: &Path, options: CardOptions) -> Result<Vec<St
         )?)
     };
     let bootstrap = match &part {
-        Some(CardRole::Bootstraps(bootstrap)) => Some(bootstrap),
+        Some(BootDiskRole::Bootstraps(bootstrap)) => Some(bootstrap),
         _ => None,
     };
-    let lost = existing.filter(|_| bootstrap.is_none_or(|bootstrap| !bootstrap.is_reflash));
-    let lost = lost
+    let overwritten = existing.filter(|_| bootstrap.is_none_or(|bootstrap| !bootstrap.is_reflash));
+    let overwritten = overwritten
         .and_then(|existing| OverwrittenBootstrap::new(&existing, &options.keys, &display_path));
     // The new bootstrap file replaces an earlier one for a cluster of the same name.
-    let lost = lost.filter(|lost| bootstrap.is_none() || lost.cluster != cluster);
+    let overwritten =
+        overwritten.filter(|overwritten| bootstrap.is_none() || overwritten.cluster != cluster);
     bramble::check(options.bramble.as_deref(), &changes.settings)?;
     let ready = flash::check(&image, &target, &changes)?;
     bootstrap.map_or(Ok(()), BootstrapWrite::begin)?;
-    lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::begin)?;
+    overwritten.as_ref().map_or(Ok(()), OverwrittenBootstrap::begin)?;
     let written = flash::write(&ready, &mut target, &changes, false)?;
-    lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
+    overwritten.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
     bootstrap.map_or(Ok(()), BootstrapWrite::placed)?;
     let mut messages =
         vec![format!("{display_path}: {} bytes written and verified", written.finish()?.bytes)];
     match part {
-        Some(CardRole::Bootstraps(bootstrap)) => {
+        Some(BootDiskRole::Bootstraps(bootstrap)) => {
             bootstrap.done()?;
             messages.push(format!("This card bootstraps cluster {cluster}."));
         }
-        Some(CardRole::Joins(other)) => {
-            messages.push(format!("This card joins cluster {cluster}: {other}."))
+        Some(BootDiskRole::Joins(reason)) => {
+            messages.push(format!("This card joins cluster {cluster}: {reason}."))
         }
         None => {}
     }
-    messages.extend(lost.map(|lost| lost.to_string()));
+    messages.extend(overwritten.map(|overwritten| overwritten.to_string()));
     messages.extend(missing_token_warning(&target));
     messages.push(next_steps(&target.settings().unwrap_or_default()));
     Ok(messages)
@@ -160,7 +165,7 @@ mod tests {
             let bootstrap_file = format!("name: {name}\ntoken: {token}\n");
             fs::write(path(&format!("{name}.founding")), bootstrap_file).unwrap();
         }
-        let options = |cluster: &str, role: &str| CardOptions {
+        let options = |cluster: &str, role: &str| BootDiskOptions {
             settings: Settings { role: Some(role.into()), ..Settings::default() },
             cluster: Some(cluster.to_string()).filter(|name| !name.is_empty()),
             keys: dir.path().into(),
@@ -174,16 +179,16 @@ mod tests {
             messages[1..].join(" ")
         };
         let founds = "This card bootstraps cluster home.";
-        let lost = "Cluster home no longer has a bootstrap card: flash another card with --cluster \
+        let warning = "Cluster home no longer has a bootstrap card: flash another card with --cluster \
              home.";
         assert_eq!(flash("a", "home", "auto"), founds);
         assert!(flash("b", "home", "auto").contains("/a bootstraps it"));
-        assert_eq!(flash("a", "", "auto"), lost);
+        assert_eq!(flash("a", "", "auto"), warning);
         assert_eq!(flash("b", "home", "auto"), founds);
         let configure = |card: &str, cluster| configure(&path(card), options(cluster, "agent"));
         let error = configure("b", "other").unwrap_err().to_string();
         assert!(error.contains("is set up to bootstrap cluster home"), "{error}");
-        assert!(flash("b", "home", "agent").ends_with(lost));
+        assert!(flash("b", "home", "agent").ends_with(warning));
         assert!(configure("a", "").unwrap()[1].contains("an agent without a token"));
         assert_eq!(configure("a", "other").unwrap().len(), 1);
     }

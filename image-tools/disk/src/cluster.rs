@@ -32,7 +32,7 @@ pub struct ClusterKeys {
 }
 
 /// Whether a card bootstraps or joins the cluster.
-pub enum CardRole {
+pub enum BootDiskRole {
     Bootstraps(BootstrapWrite),
     /// Another card bootstraps the cluster; the text says which.
     Joins(String),
@@ -113,10 +113,10 @@ impl ClusterKeys {
         card: &str,
         existing: Option<&[u8]>,
         changes: &mut Changes,
-    ) -> Result<CardRole, DiskError> {
+    ) -> Result<BootDiskRole, DiskError> {
         self.apply_token(&mut changes.settings)?;
         if changes.settings.role.as_deref() == Some("agent") {
-            return Ok(CardRole::Joins(
+            return Ok(BootDiskRole::Joins(
                 "an agent cannot bootstrap a cluster, so a card with another role must".into(),
             ));
         }
@@ -124,21 +124,21 @@ impl ClusterKeys {
         let bootstrap_file = self.read(&path)?;
         let file = File::open(&path).with_context(failed_to("open", &path))?;
         let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
-            return Ok(CardRole::Joins(
+            return Ok(BootDiskRole::Joins(
                 "the card that is being written right now bootstraps it".into(),
             ));
         };
         let existing =
             existing.filter(|existing| token_of(existing) == token_of(bootstrap_file.as_bytes()));
-        let mark = self.path("founded");
-        if let Ok(text) = fs::read_to_string(&mark) {
+        let marker = self.path("founded");
+        if let Ok(text) = fs::read_to_string(&marker) {
             let (state, device) = RecordState::read(&text);
             if state == RecordState::Unfinished {
                 let text = format!(
                     "the bootstrap card of cluster {} was not finished ({}). Remove that \
                      file and flash the same card again",
                     self.name,
-                    mark.display()
+                    marker.display()
                 );
                 return Err(DiskError::Refused(text));
             }
@@ -149,9 +149,9 @@ impl ClusterKeys {
                     "" => "another card".to_string(),
                     device => format!("the card flashed at {device}"),
                 };
-                return Ok(CardRole::Joins(format!(
+                return Ok(BootDiskRole::Joins(format!(
                     "{card} bootstraps it, according to {}",
-                    mark.display()
+                    marker.display()
                 )));
             }
         }
@@ -170,9 +170,9 @@ impl ClusterKeys {
         let id = format!("{:x}", since.as_nanos());
         changes.bootstrap_file =
             Some(format!("{}\n{CARD}{id}\n", bootstrap_file.trim_end()).into_bytes());
-        let mark = BootstrapRecord { path: mark, device: card.into(), id };
-        Ok(CardRole::Bootstraps(BootstrapWrite {
-            mark,
+        let marker = BootstrapRecord { path: marker, device: card.into(), id };
+        Ok(BootDiskRole::Bootstraps(BootstrapWrite {
+            mark: marker,
             is_reflash: existing.is_some(),
             _lock: lock,
         }))
@@ -259,8 +259,8 @@ impl OverwrittenBootstrap {
         if text.as_ref().is_some_and(|text| line(text.as_bytes(), CARD) != id) {
             return None;
         }
-        let mark = text.map(|_| BootstrapRecord { path, device: card.into(), id });
-        Some(OverwrittenBootstrap { cluster, mark, has_keys: same_cluster })
+        let record = text.map(|_| BootstrapRecord { path, device: card.into(), id });
+        Some(OverwrittenBootstrap { cluster, mark: record, has_keys: same_cluster })
     }
 
     /// Records the start of the write. The card's state is unknown until the write completes.
@@ -276,8 +276,8 @@ impl OverwrittenBootstrap {
     /// # Errors
     /// The record cannot be removed.
     pub fn done(&self) -> Result<(), DiskError> {
-        let Some(mark) = &self.mark else { return Ok(()) };
-        fs::remove_file(&mark.path).with_context(failed_to("remove", &mark.path))
+        let Some(record) = &self.mark else { return Ok(()) };
+        fs::remove_file(&record.path).with_context(failed_to("remove", &record.path))
     }
 }
 
@@ -343,8 +343,8 @@ mod tests {
         for (text, state) in rows {
             assert_eq!(RecordState::read(text), (state, "/dev/sdx".to_string()));
         }
-        let mark = "?\ncard: 1f\nstate: unfinished\ndevice: /dev/disk 2\n";
-        assert_eq!(RecordState::read(mark), (RecordState::Unfinished, "/dev/disk 2".to_string()));
+        let record = "?\ncard: 1f\nstate: unfinished\ndevice: /dev/disk 2\n";
+        assert_eq!(RecordState::read(record), (RecordState::Unfinished, "/dev/disk 2".to_string()));
     }
 
     const KEY: &[u8] = b"name: home\ntoken: BRAMBLE-1-ab-cd\nkey: x\n";
@@ -359,22 +359,22 @@ mod tests {
         };
         // Also returns the bootstrap file that the card gets.
         let founds = |existing| match give(existing).unwrap() {
-            (CardRole::Bootstraps(bootstrap), changes) => {
+            (BootDiskRole::Bootstraps(bootstrap), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
-                let holds = changes.bootstrap_file.unwrap();
-                assert!(holds.starts_with(KEY));
-                (bootstrap, holds)
+                let contents = changes.bootstrap_file.unwrap();
+                assert!(contents.starts_with(KEY));
+                (bootstrap, contents)
             }
-            (CardRole::Joins(other), _) => panic!("{other}"),
+            (BootDiskRole::Joins(reason), _) => panic!("{reason}"),
         };
         let joins = || match give(None).unwrap() {
-            (CardRole::Bootstraps(_), _) => panic!("two bootstrap cards"),
-            (CardRole::Joins(other), changes) => {
+            (BootDiskRole::Bootstraps(_), _) => panic!("two bootstrap cards"),
+            (BootDiskRole::Joins(reason), changes) => {
                 assert_eq!(
                     (changes.bootstrap_file, changes.settings.cluster.as_deref()),
                     (None, Some("home"))
                 );
-                other
+                reason
             }
         };
         let missing = give(None).err().unwrap().to_string();
@@ -387,7 +387,7 @@ mod tests {
         let role = Some("agent".into());
         let agent = Settings { role, ..Settings::default() };
         let mut agent = Changes { settings: agent, bootstrap_file: None };
-        assert!(matches!(keys.assign("/dev/sdx", None, &mut agent), Ok(CardRole::Joins(_))));
+        assert!(matches!(keys.assign("/dev/sdx", None, &mut agent), Ok(BootDiskRole::Joins(_))));
         assert_eq!(agent.bootstrap_file, None);
         // An interrupted write does not use up the bootstrap file. Other cards join during the
         // write.
@@ -406,24 +406,24 @@ mod tests {
         // Cards can still join after the cluster's token has been replaced.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
         let (part, changes) = give(None).unwrap();
-        assert!(matches!(part, CardRole::Joins(_)));
+        assert!(matches!(part, BootDiskRole::Joins(_)));
         assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ef-gh"));
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
         // Reflashing the bootstrap card keeps its role.
-        let (again, second) = founds(Some(&first));
-        again.begin().unwrap();
-        again.done().unwrap();
-        for other in [b"other", &first[..]] {
-            assert!(matches!(give(Some(other)).unwrap().0, CardRole::Joins(_)));
+        let (reflash, second) = founds(Some(&first));
+        reflash.begin().unwrap();
+        reflash.done().unwrap();
+        for contents in [b"other", &first[..]] {
+            assert!(matches!(give(Some(contents)).unwrap().0, BootDiskRole::Joins(_)));
         }
         // A flash that is rejected before writing also preserves the role.
         drop(founds(Some(&second)));
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // If the bootstrap card is overwritten, the next card bootstraps the cluster.
-        let lost = OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").unwrap();
-        lost.begin().unwrap();
+        let overwritten = OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").unwrap();
+        overwritten.begin().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("was not finished"));
-        lost.done().unwrap();
+        overwritten.done().unwrap();
         let (bootstrap, third) = founds(None);
         bootstrap.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
@@ -432,13 +432,13 @@ mod tests {
             OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").is_none(),
             "another card bootstraps it"
         );
-        let other =
+        let reason =
             OverwrittenBootstrap::new(b"name: home\ntoken: y\n", dir.path(), "/dev/sdx").unwrap();
         assert!(
-            other.to_string().contains("remove home.founded from its key directory"),
-            "{other}"
+            reason.to_string().contains("remove home.founded from its key directory"),
+            "{reason}"
         );
-        other.begin().and_then(|()| other.done()).unwrap();
+        reason.begin().and_then(|()| reason.done()).unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // After an interrupted reflash, the card no longer counts as the bootstrap card.
         founds(Some(&third)).0.begin().unwrap();

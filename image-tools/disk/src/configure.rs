@@ -110,7 +110,7 @@ pub fn change_at<D: Read + Write + Seek>(
         write(layout::CONFIG_FILE, new.as_bytes())?;
     }
     if let Some(bootstrap_file) = &changes.bootstrap_file {
-        write(layout::FOUNDING_FILE, bootstrap_file)?;
+        write(layout::BOOTSTRAP_FILE, bootstrap_file)?;
     }
     editor.finish().with_context(|| format!("failed to write to {name}"))?;
     Ok(())
@@ -169,7 +169,7 @@ mod tests {
         let bootstrap_file = Some(b"founding".to_vec());
         change(&mut disk, "card", &Changes { settings, bootstrap_file }).unwrap();
         let mut file = |name: &str| read(&mut disk, "card", 1, name).unwrap();
-        assert_eq!(file(layout::FOUNDING_FILE), b"founding");
+        assert_eq!(file(layout::BOOTSTRAP_FILE), b"founding");
         assert_eq!(file("boot/grub/grubenv"), vec![b'#'; 1024]);
         assert!(String::from_utf8(file(layout::CONFIG_FILE)).unwrap().contains("pi-1"));
         let before = disk.get_ref().clone();

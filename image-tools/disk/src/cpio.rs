@@ -83,9 +83,9 @@ mod tests {
             .spawn()
             .unwrap();
         reader.stdin.take().unwrap().write_all(&bytes).unwrap();
-        let listed = String::from_utf8(reader.wait_with_output().unwrap().stdout).unwrap();
+        let listing = String::from_utf8(reader.wait_with_output().unwrap().stdout).unwrap();
         let lines: Vec<Vec<&str>> =
-            listed.lines().map(|line| line.split_whitespace().collect()).collect();
+            listing.lines().map(|line| line.split_whitespace().collect()).collect();
         let actual: Vec<_> = lines.iter().map(|line| (line[0], line[line.len() - 1])).collect();
         let expected = [
             ("drwxr-xr-x", "etc"),
@@ -93,7 +93,7 @@ mod tests {
             ("-rwxr-xr-x", "init"),
             ("crw-------", "console"),
         ];
-        assert_eq!(actual, expected, "{listed}");
-        assert!(listed.contains("5001"), "{listed}");
+        assert_eq!(actual, expected, "{listing}");
+        assert!(listing.contains("5001"), "{listing}");
     }
 }

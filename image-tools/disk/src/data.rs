@@ -23,8 +23,13 @@ const DATE: &str = "1767225600";
 ///
 /// # Errors
 /// An archive cannot be read, or `mke2fs` failed.
-pub fn make(work: &Path, image: &Path, bytes: u64, preload: &[PathBuf]) -> Result<(), DiskError> {
-    let tree = work.join("data");
+pub fn make(
+    work_dir: &Path,
+    image: &Path,
+    bytes: u64,
+    preload: &[PathBuf],
+) -> Result<(), DiskError> {
+    let tree = work_dir.join("data");
     let directory = tree.join(layout::PRELOAD_DIR);
     fs::create_dir_all(&directory).with_context(failed_to("create", &directory))?;
     let mut names = Vec::new();
@@ -147,7 +152,7 @@ mod tests {
             archive.into_inner().unwrap()
         };
         let complete = crate::initramfs::gzip(&archive("manifest.json", "[{}]"));
-        for (name, bytes, good) in [
+        for (name, bytes, valid) in [
             ("saved.tar", archive("manifest.json", "[{}]"), true),
             ("layout.tar", archive("index.json", r#"{"manifests": [{}]}"#), true),
             ("of-none.tar", archive("manifest.json", "[]"), false),
@@ -160,9 +165,9 @@ mod tests {
             ("empty", Vec::new(), false),
         ] {
             fs::write(path(name), bytes).unwrap();
-            let found = check(&[path(name)]).map_err(|error| error.to_string());
-            assert_eq!(found.is_ok(), good, "{name}: {found:?}");
-            assert!(found.err().is_none_or(|error| error.contains(name)));
+            let result = check(&[path(name)]).map_err(|error| error.to_string());
+            assert_eq!(result.is_ok(), valid, "{name}: {result:?}");
+            assert!(result.err().is_none_or(|error| error.contains(name)));
         }
         assert!(check(&[path("absent")]).is_err());
         let twice = check(&[path("saved.tar"), path("saved.tar")]).unwrap_err().to_string();

@@ -92,8 +92,8 @@ impl<'a> Elf<'a> {
     }
 
     fn number(&self, at: u64, bytes: u64) -> Result<u64, NotElf> {
-        let found = self.slice(at, bytes)?;
-        Ok(found.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+        let field = self.slice(at, bytes)?;
+        Ok(field.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
     fn text(&self, at: u64) -> Result<String, NotElf> {

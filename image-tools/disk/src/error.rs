@@ -25,18 +25,18 @@ pub enum DiskError {
 
 /// Adds the failed operation to an error.
 pub trait ErrorContext<T> {
-    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError>;
+    fn with_context(self, context: impl FnOnce() -> String) -> Result<T, DiskError>;
 }
 
 impl<T> ErrorContext<T> for Result<T, io::Error> {
-    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
-        self.map_err(|cause| DiskError::Io { doing: what(), cause })
+    fn with_context(self, context: impl FnOnce() -> String) -> Result<T, DiskError> {
+        self.map_err(|cause| DiskError::Io { doing: context(), cause })
     }
 }
 
 impl<T> ErrorContext<T> for Result<T, FatError> {
-    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
-        self.map_err(|cause| DiskError::Fat { doing: what(), cause })
+    fn with_context(self, context: impl FnOnce() -> String) -> Result<T, DiskError> {
+        self.map_err(|cause| DiskError::Fat { doing: context(), cause })
     }
 }
 

@@ -132,8 +132,8 @@ pub struct Target {
 
 /// Locks a file, so that no other process writes to it.
 fn lock(file: &File, path: &Path) -> Result<Flock<File>, DiskError> {
-    let same = file.try_clone().with_context(failed_to("open", path))?;
-    Flock::lock(same, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
+    let duplicate = file.try_clone().with_context(failed_to("open", path))?;
+    Flock::lock(duplicate, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
         nix::errno::Errno::EWOULDBLOCK => DiskError::Refused(format!(
             "{} is in use by another bramble-image process. Wait for it to finish",
             path.display()
@@ -149,10 +149,10 @@ impl Target {
     /// # Errors
     /// The target is a partition or is in use.
     pub fn open(path: &Path) -> Result<Target, DiskError> {
-        let kind = fs::metadata(path).map(|found| found.file_type());
+        let kind = fs::metadata(path).map(|metadata| metadata.file_type());
         let device = kind.as_ref().is_ok_and(FileTypeExt::is_block_device);
-        let other = kind.is_ok_and(|kind| !kind.is_file() && !kind.is_block_device());
-        if other {
+        let is_unsupported = kind.is_ok_and(|kind| !kind.is_file() && !kind.is_block_device());
+        if is_unsupported {
             return Err(DiskError::Refused(format!("{} is not a disk", path.display())));
         }
         if path.starts_with("/dev") && !device {
@@ -197,7 +197,7 @@ impl Target {
     /// Returns the bootstrap file on this disk.
     pub fn bootstrap_file(&self) -> Option<Vec<u8>> {
         let display_path = self.path.display().to_string();
-        read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::FOUNDING_FILE).ok()
+        read(&self.file, &display_path, layout::CONFIG_PARTITION, layout::BOOTSTRAP_FILE).ok()
     }
 
     /// Returns the settings on this disk, as a node would read them.
@@ -309,7 +309,8 @@ pub fn write<'t>(
 ) -> Result<PendingFlash<'t>, DiskError> {
     let CheckedImage { image, capacity } = *ready;
     let display_path = target.path.display().to_string();
-    let bar = |bytes, what| if hidden { Progress::hidden() } else { Progress::bytes(bytes, what) };
+    let bar =
+        |bytes, label| if hidden { Progress::hidden() } else { Progress::bytes(bytes, label) };
     let total = image.bytes().unwrap_or(0);
     target.created = false;
     let (first, flashed) = copy(image, target, capacity, &bar(total, "writing"))?;
@@ -356,7 +357,7 @@ impl PendingFlash<'_> {
     /// The sector cannot be written or reads back differently.
     pub fn finish(self) -> Result<Flashed, DiskError> {
         let PendingFlash { target, first, flashed } = self;
-        let mut found = [0; 512];
+        let mut read_back = [0; 512];
         target
             .file
             .seek(SeekFrom::Start(0))
@@ -366,9 +367,9 @@ impl PendingFlash<'_> {
         target
             .file
             .seek(SeekFrom::Start(0))
-            .and_then(|_| target.file.read_exact(&mut found))
+            .and_then(|_| target.file.read_exact(&mut read_back))
             .with_context(failed_to("read back", &target.path))?;
-        if found != first {
+        if read_back != first {
             return Err(verification_error(target));
         }
         if target.device {
@@ -440,7 +441,7 @@ fn fill(reader: &mut dyn Read, block: &mut [u8]) -> io::Result<usize> {
 fn verify(
     target: &mut Target,
     first: &[u8; 512],
-    written: &Flashed,
+    flashed: &Flashed,
     bar: &Progress,
 ) -> Result<(), DiskError> {
     let mut digest = Sha256::new();
@@ -448,7 +449,7 @@ fn verify(
     let mut block = vec![0; BLOCK];
     let start = first.len() as u64;
     target.file.seek(SeekFrom::Start(start)).with_context(failed_to("read", &target.path))?;
-    let mut reader = (&target.file).take(written.bytes - start);
+    let mut reader = (&target.file).take(flashed.bytes - start);
     loop {
         let read =
             fill(&mut reader, &mut block).with_context(failed_to("read back", &target.path))?;
@@ -458,7 +459,7 @@ fn verify(
         digest.update(&block[..read]);
         bar.advance(read as u64);
     }
-    if hex::encode(digest.finalize()) == written.sha256 {
+    if hex::encode(digest.finalize()) == flashed.sha256 {
         Ok(())
     } else {
         Err(verification_error(target))

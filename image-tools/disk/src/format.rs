@@ -49,7 +49,7 @@ impl Format {
 /// # Errors
 /// The path is not a regular file, or its directory does not exist.
 pub fn check_output(output: &Path) -> Result<(), DiskError> {
-    if output.metadata().is_ok_and(|found| !found.is_file()) {
+    if output.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         let text = format!(
             "{} is not a regular file. Write to a file, then use `bramble-image flash`",
             output.display()

@@ -39,7 +39,7 @@ pub struct Bios {
 ///
 /// # Errors
 /// A file is missing from the package, or `grub-mkimage` failed.
-pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
+pub fn bios(packages: &[PathBuf], work_dir: &Path) -> Result<Bios, DiskError> {
     let directory = directory(packages, "i386-pc")?;
     let first = directory.join("boot.img");
     let mut code = fs::read(&first).with_context(failed_to("read", &first))?;
@@ -48,7 +48,7 @@ pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
         return Err(DiskError::Refused(format!("{} is too short", first.display())));
     }
     code[DRIVE_CHECK_AT..DRIVE_CHECK_AT + 2].copy_from_slice(&NOPS);
-    let core = image(&directory, "i386-pc", "(,msdos1)/boot/grub", &["biosdisk"], work)?;
+    let core = image(&directory, "i386-pc", "(,msdos1)/boot/grub", &["biosdisk"], work_dir)?;
     let capacity = layout::ALIGN_BYTES - SECTOR_BYTES;
     if core.len() as u64 > capacity {
         return Err(DiskError::Refused("GRUB does not fit before the first partition".into()));
@@ -63,14 +63,14 @@ pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
 pub fn uefi(
     board: Board,
     packages: &[PathBuf],
-    work: &Path,
+    work_dir: &Path,
 ) -> Result<(&'static str, Vec<u8>), DiskError> {
     let (format, path) = match board {
         Board::X86 => ("x86_64-efi", "EFI/BOOT/BOOTX64.EFI"),
         _ => ("arm64-efi", "EFI/BOOT/BOOTAA64.EFI"),
     };
     // GRUB prepends the partition that it was loaded from to the prefix.
-    let binary = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work)?;
+    let binary = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work_dir)?;
     Ok((path, binary))
 }
 
@@ -85,13 +85,13 @@ fn image(
     directory: &Path,
     format: &str,
     prefix: &str,
-    more: &[&str],
-    work: &Path,
+    extra_modules: &[&str],
+    work_dir: &Path,
 ) -> Result<Vec<u8>, DiskError> {
-    let output_path = work.join(format!("grub-{format}"));
+    let output_path = work_dir.join(format!("grub-{format}"));
     let mut command = tool("grub-mkimage");
     command.arg("-d").arg(directory).args(["-O", format, "-p", prefix]).arg("-o").arg(&output_path);
-    run(command.args(MODULES).args(more))?;
+    run(command.args(MODULES).args(extra_modules))?;
     fs::read(&output_path).with_context(failed_to("read", &output_path))
 }
 

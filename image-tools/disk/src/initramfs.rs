@@ -34,7 +34,7 @@ pub fn make(
     let all = board.first_modules().chain(board.storage_modules());
     for (at, module) in modules.closure(all).into_iter().enumerate() {
         if at == count {
-            list += &format!("{}\n", layout::MODULES_UNTIL_DISK);
+            list += &format!("{}\n", layout::DISK_PROBE_MODULES_MARKER);
         }
         let path = format!("modules/{}.ko", module.name());
         archive.file(&path, 0o644, &module_bytes(&modules_directory.join(&module.path))?);
@@ -47,6 +47,6 @@ pub fn make(
 /// Compresses data with gzip, omitting the timestamp and file name.
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
-    let written = encoder.write_all(bytes).and_then(|()| encoder.finish());
-    written.expect("writing to a Vec cannot fail")
+    let result = encoder.write_all(bytes).and_then(|()| encoder.finish());
+    result.expect("writing to a Vec cannot fail")
 }

@@ -34,9 +34,9 @@ pub struct ReleaseInfo<'a> {
 ///
 /// # Errors
 /// An image cannot be read.
-pub fn make(images: &[PathBuf], about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
+pub fn make(images: &[PathBuf], release: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let entries: Vec<Value> =
-        images.iter().map(|path| entry(path, about)).collect::<Result<_, _>>()?;
+        images.iter().map(|path| entry(path, release)).collect::<Result<_, _>>()?;
     let tags: Vec<&Value> =
         entries.iter().filter_map(|entry| entry["devices"].as_array()).flatten().collect();
     let devices: Vec<Value> = DEVICES
@@ -57,15 +57,15 @@ pub fn make(images: &[PathBuf], about: &ReleaseInfo<'_>) -> Result<Value, DiskEr
 }
 
 /// Returns Imager's tags for the models that an image boots on.
-fn models(board: Board, about: &ReleaseInfo<'_>) -> &'static [&'static str] {
+fn models(board: Board, release: &ReleaseInfo<'_>) -> &'static [&'static str] {
     match board {
         Board::Pi5 => &["pi5-64bit"],
-        _ if about.pi_5 => &["pi5-64bit", "pi4-64bit", "pi3-64bit"],
+        _ if release.pi_5 => &["pi5-64bit", "pi4-64bit", "pi3-64bit"],
         _ => &["pi4-64bit", "pi3-64bit"],
     }
 }
 
-fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
+fn entry(path: &Path, release: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let image = Image::open(path)?;
     let first = image.first_sector()?;
     let board = Board::from_disk_signature(mbr::signature(&first));
@@ -82,18 +82,18 @@ fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let mut file = File::open(path).with_context(failed_to("open", path))?;
     let compressed = digest(&mut file).with_context(failed_to("read", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let version = about.version;
+    let version = release.version;
     Ok(json!({
         "name": format!("bramble {version}{}", if board == Board::Pi5 { " for Pi 5" } else { "" }),
         "description": "Container orchestrator node. Configure it in bramble.toml on the SD card.",
         "icon": "",
-        "url": format!("{}/{}", about.url.trim_end_matches('/'), encoded(&name)),
+        "url": format!("{}/{}", release.url.trim_end_matches('/'), encoded(&name)),
         "extract_size": raw.0,
         "extract_sha256": raw.1,
         "image_download_size": compressed.0,
         "image_download_sha256": compressed.1,
-        "release_date": about.date,
-        "devices": models(board, about),
+        "release_date": release.date,
+        "devices": models(board, release),
         // Disable Imager's OS customization, which would have no effect.
         "init_format": "none",
     }))
@@ -127,9 +127,9 @@ mod tests {
         raw[..512].copy_from_slice(&mbr::write(&[], Board::Pi.disk_signature(), &table));
         let compressed = crate::initramfs::gzip(&raw);
         std::fs::write(&path, &compressed).unwrap();
-        let about =
+        let release =
             ReleaseInfo { url: "mirror://x/", version: "1", date: "2026-11-28", pi_5: false };
-        let list = make(&[path], &about).unwrap();
+        let list = make(&[path], &release).unwrap();
         let entry = &list["os_list"][0];
         assert_eq!(entry["url"], "mirror://x/pi.img.gz");
         assert_eq!(entry["extract_size"], end);
@@ -140,15 +140,15 @@ mod tests {
         let devices = list["imager"]["devices"].as_array().unwrap();
         let names: Vec<_> = devices.iter().filter_map(|device| device["name"].as_str()).collect();
         assert_eq!(names, ["Raspberry Pi 4", "Raspberry Pi 3", "Raspberry Pi Zero 2 W"]);
-        assert!(make(&[dir.path().join("absent")], &about).is_err());
-        let cut = dir.path().join("cut.img");
-        std::fs::write(&cut, &raw[..end as usize - 1]).unwrap();
-        let error = make(&[cut], &about).unwrap_err().to_string();
+        assert!(make(&[dir.path().join("absent")], &release).is_err());
+        let truncated = dir.path().join("cut.img");
+        std::fs::write(&truncated, &raw[..end as usize - 1]).unwrap();
+        let error = make(&[truncated], &release).unwrap_err().to_string();
         assert!(error.contains("is truncated"), "{error}");
         raw[..512].copy_from_slice(&mbr::write(&[], Board::X86.disk_signature(), &table));
-        let other = dir.path().join("x86.img");
-        std::fs::write(&other, &raw).unwrap();
-        let error = make(&[other], &about).unwrap_err().to_string();
+        let x86_image = dir.path().join("x86.img");
+        std::fs::write(&x86_image, &raw).unwrap();
+        let error = make(&[x86_image], &release).unwrap_err().to_string();
         assert!(error.contains("is built for x86. Raspberry Pi Imager needs"), "{error}");
         assert_eq!(encoded("p é#1.img.xz"), "p%20%C3%A9%231.img.xz");
     }

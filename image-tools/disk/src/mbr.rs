@@ -81,8 +81,8 @@ pub fn signature(sector: &[u8; 512]) -> u32 {
 /// # Errors
 /// There is no partition table, or it is empty.
 pub fn end(sector: &[u8; 512]) -> Result<u64, MbrError> {
-    let found = (1..=4).filter_map(|number| partition(sector, number).ok());
-    let ends = found.map(|partition| partition.bytes().end);
+    let partitions = (1..=4).filter_map(|number| partition(sector, number).ok());
+    let ends = partitions.map(|partition| partition.bytes().end);
     ends.max().map_or_else(|| partition(sector, 1).map(|partition| partition.bytes().end), Ok)
 }
 
@@ -105,9 +105,9 @@ pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError>
         let bytes: [u8; 4] = entry(index)[at..at + 4].try_into().expect("four bytes were taken");
         u32::from_le_bytes(bytes)
     };
-    let found = Partition { kind: entry(index)[4], start: read_u32(8), sectors: read_u32(12) };
-    let empty = found.kind == 0 || found.start == 0 || found.sectors == 0;
-    if empty { Err(MbrError::Partition(number)) } else { Ok(found) }
+    let parsed = Partition { kind: entry(index)[4], start: read_u32(8), sectors: read_u32(12) };
+    let empty = parsed.kind == 0 || parsed.start == 0 || parsed.sectors == 0;
+    if empty { Err(MbrError::Partition(number)) } else { Ok(parsed) }
 }
 
 #[cfg(test)]
@@ -124,9 +124,9 @@ mod tests {
         assert_eq!(sector[..CODE_BYTES], [0x90; CODE_BYTES]);
         assert_eq!(sector[440..446], [0x78, 0x56, 0x34, 0x12, 0, 0]);
         for number in 1..=4 {
-            let found = partition(&sector, number).unwrap();
-            assert_eq!(found, four()[number as usize - 1]);
-            assert_eq!(found.bytes().start, u64::from(number) << 22);
+            let parsed = partition(&sector, number).unwrap();
+            assert_eq!(parsed, four()[number as usize - 1]);
+            assert_eq!(parsed.bytes().start, u64::from(number) << 22);
         }
         assert_eq!(sector[446], ACTIVE);
         assert_eq!(sector[446 + 16], 0);

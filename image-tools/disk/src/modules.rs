@@ -228,9 +228,9 @@ fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
 }
 
 /// Returns the name and content of each depmod index file for the chosen modules.
-pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, String)> {
+pub fn depmod_files(all: &Modules, selected: &[&Module]) -> Vec<(&'static str, String)> {
     let (mut dep, mut alias, mut soft) = (String::new(), String::new(), String::new());
-    for module in chosen {
+    for module in selected {
         let name = module.name();
         dep += &format!("{}:", module.path);
         // The same order as depmod's: the module to be loaded first comes last.
@@ -320,8 +320,10 @@ mod tests {
             |signature| [&[0, 0, 2, 3, 4, 0, 0, 0][..], &u32::to_be_bytes(signature)].concat();
         let signed = [b"module", &b"signerkey!"[..7], &[7; 5], &lengths(5), marker].concat();
         assert_eq!(unsigned_len(&signed), 6);
-        for other in [&b"module"[..], marker, &[&lengths(5), &marker[..]].concat(), &signed[..30]] {
-            assert_eq!(unsigned_len(other), other.len());
+        for unsigned in
+            [&b"module"[..], marker, &[&lengths(5), &marker[..]].concat(), &signed[..30]]
+        {
+            assert_eq!(unsigned_len(unsigned), unsigned.len());
         }
     }
 
@@ -332,9 +334,9 @@ mod tests {
             names(&modules, &["ext4"]),
             ["crc32c_generic", "crc32c_intel", "mbcache", "jbd2", "ext4"]
         );
-        let found = names(&modules, &["uas", "nf_tables", "uas", "loop", "nothing"]);
-        assert_eq!(found[..3], ["usb_storage", "uas", "nfnetlink"]);
-        assert_eq!(found[3..], ["crc32c_generic", "crc32c_intel", "libcrc32c", "nf_tables"]);
+        let load_order = names(&modules, &["uas", "nf_tables", "uas", "loop", "nothing"]);
+        assert_eq!(load_order[..3], ["usb_storage", "uas", "nfnetlink"]);
+        assert_eq!(load_order[3..], ["crc32c_generic", "crc32c_intel", "libcrc32c", "nf_tables"]);
         assert!(modules.has("loop") && modules.has("usb-storage") && !modules.has("nothing"));
         assert!(modules.check(&["loop", "usb-storage", "crc32c", "uas"]).is_ok());
         let error = modules.check(&["ext4", "genet", "loop", "tg3"]).unwrap_err().to_string();
@@ -344,16 +346,18 @@ mod tests {
     #[test]
     fn lists_are_as_depmod_writes_them() {
         let modules = modules();
-        let lists: BTreeMap<_, _> =
+        let index_files: BTreeMap<_, _> =
             depmod_files(&modules, &modules.closure(["ext4", "uas"])).into_iter().collect();
         assert!(
-            lists["modules.dep"]
+            index_files["modules.dep"]
                 .contains("kernel/fs/ext4/ext4.ko: kernel/fs/jbd2/jbd2.ko kernel/fs/mbcache.ko\n")
         );
-        assert!(lists["modules.dep"].contains("kernel/usb/uas.ko: kernel/usb/usb-storage.ko\n"));
-        assert!(lists["modules.alias"].contains("alias usb:v* usb_storage\n"));
-        assert!(lists["modules.softdep"].contains("softdep ext4 pre: crc32c\n"));
-        assert!(lists["modules.softdep"].contains("softdep uas post: nfnetlink\n"));
-        assert!(!lists["modules.dep"].contains("nf_tables"));
+        assert!(
+            index_files["modules.dep"].contains("kernel/usb/uas.ko: kernel/usb/usb-storage.ko\n")
+        );
+        assert!(index_files["modules.alias"].contains("alias usb:v* usb_storage\n"));
+        assert!(index_files["modules.softdep"].contains("softdep ext4 pre: crc32c\n"));
+        assert!(index_files["modules.softdep"].contains("softdep uas post: nfnetlink\n"));
+        assert!(!index_files["modules.dep"].contains("nf_tables"));
     }
 }

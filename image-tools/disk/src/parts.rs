@@ -34,7 +34,7 @@ pub fn fetch_parts(
     refresh: bool,
     progress: &Progress,
 ) -> Result<Parts, DiskError> {
-    let open = |suite| -> Result<Apt, DiskError> {
+    let open_apt = |suite| -> Result<Apt, DiskError> {
         let mut apt = Apt::open(cache, board.architecture(), suite)?;
         if refresh {
             apt.refresh()?;
@@ -47,7 +47,7 @@ pub fn fetch_parts(
         fetched.into_iter().map(|package| package.tree).collect()
     };
     progress.step("reading package lists");
-    let mut apt = open(None)?;
+    let mut apt = open_apt(None)?;
     progress.step("downloading packages");
     let programs: Vec<_> = board.programs().map(|program| program.package).collect();
     let programs = trees(apt.unpack(&programs, true)?);
@@ -58,7 +58,7 @@ pub fn fetch_parts(
     if let Some(suite) = board.kernel_suite() {
         // Release the cache lock first, because each `Apt` acquires it.
         drop(apt);
-        apt = open(Some(suite))?;
+        apt = open_apt(Some(suite))?;
         firmware.extend(trees(apt.unpack(board.suite_firmware(), false)?));
     }
     let built_in;

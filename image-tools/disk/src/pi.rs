@@ -56,12 +56,12 @@ impl PiFiles {
     ) -> Result<PiFiles, DiskError> {
         let mut candidates = firmware.iter().map(|tree| tree.join("usr/lib/raspi-firmware"));
         let firmware = candidates.find(|dir| dir.join(STAGES[0]).exists());
-        let earlier = MODELS.into_iter().flat_map(|(model, names)| {
+        let older_models = MODELS.into_iter().flat_map(|(model, names)| {
             names.into_iter().chain([FIRST_STAGE]).map(move |name| (model, name))
         });
         let needed: Vec<(&str, &str)> = match board {
             Board::Pi5 => PI_5_TREES.map(|name| ("5", name)).into(),
-            _ => earlier.collect(),
+            _ => older_models.collect(),
         };
         let exists =
             |name: &str| firmware.iter().chain([&trees]).any(|dir| dir.join(name).exists());
@@ -103,17 +103,17 @@ impl PiFiles {
         }
         // The vendor builds one kernel per CPU. kernel8.img has v8 in its version and does not use
         // 16 KiB pages.
-        let of_kernel8 = |path: &PathBuf| {
+        let is_kernel8 = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             name.contains("v8") && !name.contains("16k")
         };
         if versions.len() > 1 {
-            versions.retain(of_kernel8);
+            versions.retain(is_kernel8);
         }
         let [modules] = versions.as_slice() else {
-            let found = versions.len();
+            let count = versions.len();
             let text = format!(
-                "{display_path} has modules of {found} kernels that may match {KERNEL}. Keep \
+                "{display_path} has modules of {count} kernels that may match {KERNEL}. Keep \
                  exactly one directory in modules/"
             );
             return Err(DiskError::Refused(text));
@@ -202,14 +202,14 @@ impl PiFiles {
 }
 
 fn files(directory: &Path) -> Result<Vec<(String, PathBuf)>, DiskError> {
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     for entry in fs::read_dir(directory).with_context(failed_to("read", directory))? {
         let entry = entry.with_context(failed_to("read", directory))?;
         if entry.path().is_file() {
-            found.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
+            entries.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
 #[cfg(test)]
@@ -220,7 +220,7 @@ mod tests {
     fn vendor_directory_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path();
-        let put = |path: &str| {
+        let write_file = |path: &str| {
             let path = top.join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, b"x").unwrap();
@@ -230,16 +230,16 @@ mod tests {
             assert!(error.to_string().contains(part), "{error}");
         };
         assert_rejected("has no kernel8.img");
-        put("boot/kernel8.img");
+        write_file("boot/kernel8.img");
         assert_rejected("modules of 0 kernels");
-        put("modules/6.6.1-v8+/modules.builtin");
-        put("modules/6.6.2-v8+/modules.builtin");
+        write_file("modules/6.6.1-v8+/modules.builtin");
+        write_file("modules/6.6.2-v8+/modules.builtin");
         assert_rejected("modules of 2 kernels");
         fs::remove_dir_all(top.join("modules/6.6.2-v8+")).unwrap();
-        put("modules/6.6.1-v8-16k+/modules.builtin");
-        put("modules/6.6.1-v7+/modules.builtin");
-        put("boot/bcm2712-rpi-5-b.dtb");
-        put("boot/overlays/spi.dtbo");
+        write_file("modules/6.6.1-v8-16k+/modules.builtin");
+        write_file("modules/6.6.1-v7+/modules.builtin");
+        write_file("boot/bcm2712-rpi-5-b.dtb");
+        write_file("boot/overlays/spi.dtbo");
         let files = PiFiles::from_directory(top).unwrap();
         assert!(files.modules.ends_with("6.6.1-v8+"));
         assert!(files.add_to_slot(&mut Volume::new("X")).is_ok());

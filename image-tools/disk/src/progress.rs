@@ -15,8 +15,8 @@ impl Progress {
     }
 
     /// Creates a bar that counts bytes.
-    pub fn bytes(bytes: u64, what: &'static str) -> Progress {
-        let bar = ProgressBar::new(bytes).with_message(what);
+    pub fn bytes(bytes: u64, label: &'static str) -> Progress {
+        let bar = ProgressBar::new(bytes).with_message(label);
         Progress::with(bar, "{bar:32} {bytes}/{total_bytes} {eta} {wide_msg}")
     }
 
@@ -24,8 +24,8 @@ impl Progress {
         Progress { bar: ProgressBar::hidden() }
     }
 
-    fn with(bar: ProgressBar, form: &str) -> Progress {
-        match ProgressStyle::with_template(form) {
+    fn with(bar: ProgressBar, template: &str) -> Progress {
+        match ProgressStyle::with_template(template) {
             Ok(style) => Progress { bar: bar.with_style(style) },
             Err(_) => Progress { bar },
         }

@@ -97,8 +97,8 @@ impl Tree {
     ///
     /// # Errors
     /// `mksquashfs` failed.
-    pub fn squash(&self, work: &Path, image: &Path) -> Result<(), DiskError> {
-        let top = work.join("root");
+    pub fn squash(&self, work_dir: &Path, image: &Path) -> Result<(), DiskError> {
+        let top = work_dir.join("root");
         self.write(&top)?;
         let permit = fs::Permissions::from_mode(0o755);
         fs::set_permissions(&top, permit).with_context(failed_to("write", &top))?;
@@ -203,13 +203,13 @@ fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
 fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let mut pending: Vec<(String, PathBuf)> = Vec::new();
     for program in parts.board.programs() {
-        let found = find(parts.packages, program.path).ok_or_else(|| {
+        let source_path = find(parts.packages, program.path).ok_or_else(|| {
             DiskError::Refused(format!(
                 "package {} does not contain {}",
                 program.package, program.path
             ))
         })?;
-        pending.push((program.path.into(), found));
+        pending.push((program.path.into(), source_path));
     }
     let mut seen = BTreeSet::new();
     while let Some((path, source)) = pending.pop() {
@@ -220,7 +220,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
         for name in needed.into_iter().filter(|name| seen.insert(name.clone())) {
             // The dynamic loader is referenced by absolute path, libraries only by file name.
             let library = name.rsplit('/').next().unwrap_or(&name);
-            let found = library_of(parts.packages, library).ok_or_else(|| {
+            let source_path = library_of(parts.packages, library).ok_or_else(|| {
                 DiskError::Refused(format!("{path} needs {name}, which no package provides"))
             })?;
             let destination = match name.strip_prefix('/') {
@@ -228,7 +228,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
                 Some(loader) => format!("usr/{loader}"),
                 None => format!("usr/lib/{library}"),
             };
-            pending.push((destination, found));
+            pending.push((destination, source_path));
         }
     }
     Ok(())
@@ -236,8 +236,8 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
 
 /// Finds a file in the packages, with or without its `usr/` prefix.
 fn find(packages: &[PathBuf], path: &str) -> Option<PathBuf> {
-    let short = path.strip_prefix("usr/").unwrap_or(path);
-    let paths = packages.iter().flat_map(|tree| [tree.join(path), tree.join(short)]);
+    let without_usr = path.strip_prefix("usr/").unwrap_or(path);
+    let paths = packages.iter().flat_map(|tree| [tree.join(path), tree.join(without_usr)]);
     paths.into_iter().find(|path| path.is_file())
 }
 
@@ -245,11 +245,12 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
     for tree in packages {
         for directory in ["lib", "usr/lib", "lib64", "usr/lib64"] {
             let directory = tree.join(directory);
-            let below = fs::read_dir(&directory).into_iter().flatten().flatten();
-            let candidates = below.map(|entry| entry.path()).chain([directory]);
-            if let Some(found) = candidates.map(|dir| dir.join(name)).find(|path| path.is_file()) {
+            let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+            let candidates = entries.map(|entry| entry.path()).chain([directory]);
+            if let Some(library) = candidates.map(|dir| dir.join(name)).find(|path| path.is_file())
+            {
                 // Resolve symlinks to the real file, because other packages may lack the link.
-                return found.canonicalize().ok();
+                return library.canonicalize().ok();
             }
         }
     }
@@ -286,8 +287,8 @@ fn applets(bytes: &[u8]) -> Vec<String> {
     };
     let strings = bytes[at + 1..].split(|byte| *byte == 0).map(String::from_utf8_lossy);
     let name = |string: &str| {
-        let good = |c: char| c.is_ascii_alphanumeric() || "[-_.".contains(c);
-        !string.is_empty() && string.chars().all(good)
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "[-_.".contains(c);
+        !string.is_empty() && string.chars().all(is_allowed)
     };
     strings.take_while(|string| name(string)).map(|string| string.into_owned()).collect()
 }
@@ -297,12 +298,12 @@ fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let top = format!("usr/lib/modules/{version}");
     let mut names: Vec<&str> = parts.board.modules().collect();
     names.extend(parts.modules.with_prefix(NFTABLES_PREFIX));
-    let chosen = parts.modules.closure(names);
-    for module in &chosen {
+    let selected = parts.modules.closure(names);
+    for module in &selected {
         let bytes = module_bytes(&parts.modules_directory.join(&module.path))?;
         tree.file(&format!("{top}/{}", module.path), 0o644, Content::Bytes(bytes));
     }
-    for (name, text) in depmod_files(parts.modules, &chosen) {
+    for (name, text) in depmod_files(parts.modules, &selected) {
         tree.text(&format!("{top}/{name}"), text);
     }
     Ok(())
@@ -321,10 +322,10 @@ mod tests {
         let path = std::env::var("PATH").unwrap();
         let busybox = std::env::split_paths(&path).map(|dir| dir.join("busybox"));
         let busybox = busybox.into_iter().find(|path| path.exists()).unwrap();
-        let listed = std::process::Command::new(&busybox).arg("--list").output().unwrap();
-        let listed: BTreeSet<String> =
-            String::from_utf8(listed.stdout).unwrap().lines().map(String::from).collect();
-        let found: BTreeSet<String> = applets(&fs::read(busybox).unwrap()).into_iter().collect();
-        assert_eq!(found, listed);
+        let expected = std::process::Command::new(&busybox).arg("--list").output().unwrap();
+        let expected: BTreeSet<String> =
+            String::from_utf8(expected.stdout).unwrap().lines().map(String::from).collect();
+        let actual: BTreeSet<String> = applets(&fs::read(busybox).unwrap()).into_iter().collect();
+        assert_eq!(actual, expected);
     }
 }

@@ -64,10 +64,10 @@ impl Settings {
             &self.address,
             &self.gateway,
         ];
-        let lists =
+        let lists_empty =
             [&self.dns, &self.ssh_keys, &self.ca_certificates, &self.unset].map(Vec::is_empty);
         let pairs = self.attributes.is_empty() && self.bramble.is_empty();
-        texts.iter().all(|text| text.is_none()) && lists.iter().all(|empty| *empty) && pairs
+        texts.iter().all(|text| text.is_none()) && lists_empty.iter().all(|empty| *empty) && pairs
     }
 
     /// Applies the settings to the text of a `bramble.toml` and returns the new text.
@@ -125,9 +125,9 @@ impl Settings {
         for (key, text) in &self.bramble {
             let literal = text.parse::<Value>().ok().filter(|value| !value.is_str());
             let literal = literal.filter(|value| value.is_bool() || value.is_integer());
-            let written = literal.unwrap_or_else(|| text.as_str().into());
+            let new_value = literal.unwrap_or_else(|| text.as_str().into());
             uncomment_example(&mut file, "bramble", key);
-            put(table(&mut file, "bramble")?, key, written);
+            put(table(&mut file, "bramble")?, key, new_value);
         }
         let text = file.to_string();
         let (_, complaints) = NodeConfig::parse(&text);
@@ -171,9 +171,9 @@ fn uncomment_example(file: &mut DocumentMut, section: &str, key: &str) {
     // Check that nothing has changed except the key.
     if section.is_empty() {
         after.remove(key);
-    } else if let Some(found) = after.get_mut(section).and_then(toml::Value::as_table_mut) {
-        found.remove(key);
-        if found.is_empty() && !before.contains_key(section) {
+    } else if let Some(section_table) = after.get_mut(section).and_then(toml::Value::as_table_mut) {
+        section_table.remove(key);
+        if section_table.is_empty() && !before.contains_key(section) {
             after.remove(section);
         }
     }
@@ -294,17 +294,17 @@ mod tests {
         for line in config::TEMPLATE.lines().filter(|line| line.starts_with("# ")) {
             assert!(text.contains(line), "{line}");
         }
-        let (found, complaints) = NodeConfig::parse(&text);
+        let (parsed, complaints) = NodeConfig::parse(&text);
         assert!(complaints.is_empty());
-        assert_eq!(found.hostname.as_deref(), Some("pi-1"));
-        assert_eq!(found.attributes.len(), 2);
+        assert_eq!(parsed.hostname.as_deref(), Some("pi-1"));
+        assert_eq!(parsed.attributes.len(), 2);
         let zone =
             Settings { attributes: vec![("zone".into(), "b".into())], ..Settings::default() };
         let zone = NodeConfig::parse(&zone.apply(config::TEMPLATE).unwrap()).0.attributes;
         assert_eq!(zone, [("zone".to_string(), "b".to_string())].into());
-        assert_eq!(found.wifi.as_ref().unwrap().ssid, "my \"home\"");
-        assert_eq!(found.network.dns.len(), 1);
-        assert_eq!(found.bramble.len(), 2);
+        assert_eq!(parsed.wifi.as_ref().unwrap().ssid, "my \"home\"");
+        assert_eq!(parsed.network.dns.len(), 1);
+        assert_eq!(parsed.bramble.len(), 2);
         // Each setting replaces its commented-out example in place.
         let expected_order =
             ["hostname", "token", "role", "attributes", "[wifi]", "ssid", "[network]", "dns"];
@@ -315,37 +315,40 @@ mod tests {
         assert!(positions.is_sorted(), "{text}");
         // Applying is idempotent, and changing one setting leaves the rest untouched.
         assert_eq!(all().apply(&text).unwrap(), text);
-        let other = Settings { hostname: some("pi-2"), ..Settings::default() };
-        assert_eq!(other.apply(&text).unwrap(), text.replace("\"pi-1\"", "\"pi-2\""));
+        let new_hostname = Settings { hostname: some("pi-2"), ..Settings::default() };
+        assert_eq!(new_hostname.apply(&text).unwrap(), text.replace("\"pi-1\"", "\"pi-2\""));
         assert_eq!(Settings::default().apply(&text).unwrap(), text);
-        assert!(Settings::default().is_empty() && !other.is_empty());
+        assert!(Settings::default().is_empty() && !new_hostname.is_empty());
         let windows = |text: &str| text.replace('\n', "\r\n");
-        assert_eq!(other.apply(&windows(&text)).unwrap(), windows(&other.apply(&text).unwrap()));
+        assert_eq!(
+            new_hostname.apply(&windows(&text)).unwrap(),
+            windows(&new_hostname.apply(&text).unwrap())
+        );
         // Setting another cluster's token removes the old cluster name.
-        let moved = Settings { token: some("BRAMBLE-1-ef-gh"), ..Settings::default() };
-        assert_eq!(NodeConfig::parse(&moved.apply(&text).unwrap()).0.cluster, None);
-        let same = Settings { token: some("BRAMBLE-1-ab-cd"), ..Settings::default() };
-        assert_eq!(same.apply(&text).unwrap(), text);
+        let new_token = Settings { token: some("BRAMBLE-1-ef-gh"), ..Settings::default() };
+        assert_eq!(NodeConfig::parse(&new_token.apply(&text).unwrap()).0.cluster, None);
+        let same_token = Settings { token: some("BRAMBLE-1-ab-cd"), ..Settings::default() };
+        assert_eq!(same_token.apply(&text).unwrap(), text);
         // Settings are removed before new ones are set.
         let unset = vec!["wifi".into(), "network.address".into(), "network.gateway".into()];
         let wifi = Settings { wifi_ssid: some("other"), unset, ..Settings::default() };
-        let found = NodeConfig::parse(&wifi.apply(&text).unwrap()).0;
-        assert_eq!((found.wifi.unwrap().password, found.network.address), (None, None));
+        let parsed = NodeConfig::parse(&wifi.apply(&text).unwrap()).0;
+        assert_eq!((parsed.wifi.unwrap().password, parsed.network.address), (None, None));
     }
 
     #[test]
     fn examples_uncommented_later_stay_in_their_section() {
         let wifi = Settings { wifi_ssid: some("home"), ..Settings::default() };
-        let open = Settings { bramble: vec![("http".into(), "0.0.0.0:80".into())], ..wifi };
-        let text = open.apply(config::TEMPLATE).unwrap();
+        let with_http = Settings { bramble: vec![("http".into(), "0.0.0.0:80".into())], ..wifi };
+        let text = with_http.apply(config::TEMPLATE).unwrap();
         let text = text.replacen("#hostname", "hostname", 1).replacen("#country", "country", 1);
-        let (found, complaints) = NodeConfig::parse(&text);
+        let (parsed, complaints) = NodeConfig::parse(&text);
         assert!(complaints.is_empty(), "{complaints:?}: {text}");
-        assert_eq!(found.hostname.as_deref(), Some("pi-kitchen"));
-        assert_eq!(found.wifi.unwrap().country.as_deref(), Some("DE"));
+        assert_eq!(parsed.hostname.as_deref(), Some("pi-kitchen"));
+        assert_eq!(parsed.wifi.unwrap().country.as_deref(), Some("DE"));
         // A section without an example is appended, and a key below the comments stays in place.
         let custom = "# mine\n#[wifi]\n#ssid = \"x\"\nrole = \"agent\" # no votes\n# end\n";
-        let text = open.apply(custom).unwrap();
+        let text = with_http.apply(custom).unwrap();
         assert!(text.starts_with(custom), "{text}");
         let text = Settings { role: some("auto"), ..Settings::default() }.apply(&text).unwrap();
         assert!(text.contains("role = \"auto\" # no votes"), "{text}");
@@ -358,15 +361,15 @@ mod tests {
             let error = settings.apply(text).unwrap_err().to_string();
             assert!(error.contains(part), "{error}");
         };
-        let with = |hostname| Settings { hostname: some(hostname), ..Settings::default() };
-        assert_rejected(with("pi_1"), "", "hostname is \"pi_1\"; use at most 63 letters");
-        assert_rejected(with("a"), "= nothing", "is not valid TOML");
-        let empty = Settings { token: some(" "), ..Settings::default() };
-        assert_rejected(empty, "", "the token is empty");
+        let with_hostname = |hostname| Settings { hostname: some(hostname), ..Settings::default() };
+        assert_rejected(with_hostname("pi_1"), "", "hostname is \"pi_1\"; use at most 63 letters");
+        assert_rejected(with_hostname("a"), "= nothing", "is not valid TOML");
+        let empty_token = Settings { token: some(" "), ..Settings::default() };
+        assert_rejected(empty_token, "", "the token is empty");
         let key =
             |key: &str| Settings { bramble: vec![(key.into(), "x".into())], ..Settings::default() };
-        for bad in ["open_api", "a.b", "a\nb", "A"] {
-            assert_rejected(key(bad), "", "without --");
+        for invalid in ["open_api", "a.b", "a\nb", "A"] {
+            assert_rejected(key(invalid), "", "without --");
         }
         let at = |address, gateway| Settings {
             address: some(address),
@@ -379,12 +382,12 @@ mod tests {
         assert_rejected(at("192.168.1.255/24", "192.168.1.1"), "", "network or broadcast address");
         assert_rejected(at("127.0.0.1/8", "127.0.0.2"), "", "network.address is");
         assert!(at("10.0.0.1/31", "10.0.0.0").apply("").is_ok());
-        assert_rejected(with("a"), "hostnam = 'x'", "did you mean hostname?");
+        assert_rejected(with_hostname("a"), "hostnam = 'x'", "did you mean hostname?");
         let wifi = Settings { wifi_ssid: some("home"), ..Settings::default() };
         assert_rejected(wifi.clone(), "wifi = 3", "use [wifi]");
         let text = wifi.apply("wifi = { country = \"DE\" }").unwrap();
-        let (found, _) = NodeConfig::parse(&text);
-        let wifi = found.wifi.unwrap();
+        let (parsed, _) = NodeConfig::parse(&text);
+        let wifi = parsed.wifi.unwrap();
         assert_eq!((wifi.ssid.as_str(), wifi.country.as_deref()), ("home", Some("DE")));
     }
 }

@@ -37,16 +37,16 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
 
 fn without(text: &str, top: &str, key: Option<&str>) -> Result<String, DiskError> {
     let file = Document::parse(text).map_err(not_toml)?;
-    let Some((head, found)) = file.as_table().get_key_value(top) else { return Ok(text.into()) };
+    let Some((head, item)) = file.as_table().get_key_value(top) else { return Ok(text.into()) };
     let Some(key) = key else {
-        let mut ranges = vec![lines(text, head, found)];
-        if let Some(section) = found.as_table() {
+        let mut ranges = vec![lines(text, head, item)];
+        if let Some(section) = item.as_table() {
             ranges = entries(text, section, |_| true);
             ranges.extend(head.span());
         }
         return Ok(cut(text, ranges));
     };
-    if let Some(section) = found.as_table() {
+    if let Some(section) = item.as_table() {
         return Ok(cut(text, entries(text, section, |name| name == key)));
     }
     // The section is an inline table.
@@ -115,9 +115,9 @@ mod tests {
         );
         let dns = "dns = [\n  \"10.0.0.1\", # d\n]\n";
         assert_eq!(without(&["network.dns"]), text_without(dns));
-        let rest =
+        let expected =
             text_without(dns).replace("address = \"10.0.0.5/24\"\n", "").replace("[network]\n", "");
-        assert_eq!(without(&["network"]), rest);
+        assert_eq!(without(&["network"]), expected);
         assert_eq!(without(&["wifi", "wifi.ssid", "bramble.open-api", "token"]), text);
         let error = unset(text, &["hostnam".into()]).unwrap_err().to_string();
         assert!(

@@ -21,13 +21,13 @@ const COMPRESSION_LEVEL: Compression = Compression::new(4);
 pub fn write(
     board: Board,
     version: &str,
-    (disk, start, written): (&Path, u64, VolumeSize),
+    (disk, start, size): (&Path, u64, VolumeSize),
     path: &Path,
 ) -> Result<(), DiskError> {
     let mut source = File::open(disk).with_context(failed_to("read", disk))?;
     let mut copy_used = |sink: &mut dyn Write| {
         source.seek(SeekFrom::Start(start))?;
-        io::copy(&mut (&source).take(written.used), sink)
+        io::copy(&mut (&source).take(size.used), sink)
     };
     let mut digest = Sha256::new();
     copy_used(&mut digest).with_context(failed_to("read", disk))?;
@@ -35,14 +35,16 @@ pub fn write(
     file.seek(SeekFrom::Start(update::HEADER_BYTES as u64))
         .with_context(failed_to("write", path))?;
     let mut encoder = DeflateEncoder::new(&mut file, COMPRESSION_LEVEL);
-    copy_used(&mut encoder).and_then(|_| encoder.finish()).with_context(failed_to("write", path))?;
+    copy_used(&mut encoder)
+        .and_then(|_| encoder.finish())
+        .with_context(failed_to("write", path))?;
     let end = file.stream_position().with_context(failed_to("write", path))?;
     let header = update::Header {
         version: version.into(),
         board: board.name().into(),
         length: end - update::HEADER_BYTES as u64,
-        unpacked: written.used,
-        filesystem: written.bytes,
+        unpacked: size.used,
+        filesystem: size.bytes,
         sha256: hex::encode(digest.finalize()),
     };
     let header = header.render().map_err(|error| DiskError::Refused(error.to_string()))?;

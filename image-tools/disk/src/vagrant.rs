@@ -74,32 +74,32 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
 type Files = Vec<(&'static str, String)>;
 
 fn libvirt(gib: u64) -> Files {
-    let about = serde_json::json!({
+    let metadata = serde_json::json!({
         "provider": "libvirt", "format": "qcow2", "virtual_size": gib,
     });
     vec![
-        ("metadata.json", about.to_string()),
+        ("metadata.json", metadata.to_string()),
         ("Vagrantfile", vagrantfile("libvirt", "    one.disk_bus = 'virtio'\n")),
         ("box.img", String::new()),
     ]
 }
 
 fn virtualbox(bytes: u64) -> Files {
-    let about = serde_json::json!({ "provider": "virtualbox" });
+    let metadata = serde_json::json!({ "provider": "virtualbox" });
     vec![
-        ("metadata.json", about.to_string()),
+        ("metadata.json", metadata.to_string()),
         ("Vagrantfile", vagrantfile("virtualbox", "    one.check_guest_additions = false\n")),
         ("box.ovf", ovf_descriptor(bytes)),
         ("box-disk.vmdk", String::new()),
     ]
 }
 
-fn vagrantfile(provider: &str, more: &str) -> String {
+fn vagrantfile(provider: &str, extra_config: &str) -> String {
     format!(
         "Vagrant.configure('2') do |config|\n  \
            config.vm.synced_folder '.', '/vagrant', disabled: true\n  \
            config.ssh.username = 'root'\n  config.ssh.insert_key = false\n  \
-           config.vm.provider :{provider} do |one|\n{more}  end\nend\n"
+           config.vm.provider :{provider} do |one|\n{extra_config}  end\nend\n"
     )
 }
 
@@ -179,22 +179,23 @@ mod tests {
             [(libvirt(8), "box.img"), (virtualbox(DISK_BYTES), "box-disk.vmdk")]
         {
             pack(&files, &disk, &box_path).unwrap();
-            let once = fs::read(&box_path).unwrap();
+            let first_build = fs::read(&box_path).unwrap();
             pack(&files, &disk, &box_path).unwrap();
-            assert!(once == fs::read(&box_path).unwrap());
-            let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(once.as_slice()));
-            let mut found = std::collections::BTreeMap::new();
+            assert!(first_build == fs::read(&box_path).unwrap());
+            let mut archive =
+                tar::Archive::new(flate2::read::GzDecoder::new(first_build.as_slice()));
+            let mut members = std::collections::BTreeMap::new();
             for entry in archive.entries().unwrap() {
                 let mut entry = entry.unwrap();
                 let name = entry.path().unwrap().display().to_string();
                 let mut text = String::new();
                 entry.read_to_string(&mut text).unwrap();
-                found.insert(name, text);
+                members.insert(name, text);
             }
-            assert_eq!(found[disk_name], "disk");
-            assert!(found["metadata.json"].contains("provider"));
-            assert!(found["Vagrantfile"].contains("config.vm.provider"));
-            assert_eq!(found.contains_key("box.ovf"), disk_name.ends_with("vmdk"));
+            assert_eq!(members[disk_name], "disk");
+            assert!(members["metadata.json"].contains("provider"));
+            assert!(members["Vagrantfile"].contains("config.vm.provider"));
+            assert_eq!(members.contains_key("box.ovf"), disk_name.ends_with("vmdk"));
         }
     }
 }

@@ -31,7 +31,7 @@ const ZERO_2_W: [&str; 2] =
     ["brcm/brcmfmac43430b0-sdio.raspberrypi,model-zero-2-w.bin", "brcm/brcmfmac43430b0-sdio.bin"];
 /// File name suffixes of the variants that an install script selects, and of those it skips.
 const CHOSEN: [&str; 2] = ["-standard", "-debian"];
-const NOT_CHOSEN: [&str; 2] = ["-minimal", "-upstream"];
+const SKIPPED_VARIANT_SUFFIXES: [&str; 2] = ["-minimal", "-upstream"];
 const LINKS_MAX: usize = 8;
 
 enum File {
@@ -43,7 +43,7 @@ enum File {
 /// Firmware files, keyed by path relative to `/lib/firmware`.
 type Files = BTreeMap<String, File>;
 
-/// Adds wireless firmware to the root file system from the unpacked `packages` and from `more`, a
+/// Adds wireless firmware to the root file system from the unpacked `packages` and from `extra_dir`, a
 /// directory laid out like `/lib/firmware`. Returns warnings for the user.
 ///
 /// # Errors
@@ -52,13 +52,13 @@ pub fn add(
     tree: &mut Tree,
     board: Board,
     packages: &[PathBuf],
-    more: Option<&Path>,
+    extra_dir: Option<&Path>,
 ) -> Result<Vec<String>, DiskError> {
     let directories = packages.iter().flat_map(|package| {
         ["lib/firmware", "usr/lib/firmware"].map(|directory| package.join(directory))
     });
     let mut files = Files::new();
-    for dir in directories.chain(more.map(PathBuf::from)) {
+    for dir in directories.chain(extra_dir.map(PathBuf::from)) {
         read(&dir, &mut files);
     }
     let needed: &[_] = if board == Board::Pi5 { &NEEDED_PI_5 } else { &NEEDED };
@@ -91,7 +91,7 @@ fn read(root: &Path, files: &mut Files) {
     for directory in DIRECTORIES {
         for entry in fs::read_dir(root.join(directory)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !is_wanted(&name) || entry.path().is_dir() {
+            if !should_include(&name) || entry.path().is_dir() {
                 continue;
             }
             let file = match fs::read_link(entry.path()) {
@@ -105,12 +105,12 @@ fn read(root: &Path, files: &mut Files) {
     }
 }
 
-fn is_wanted(name: &str) -> bool {
+fn should_include(name: &str) -> bool {
     let chip = name.strip_prefix("brcmfmac").or_else(|| name.strip_prefix("cyfmac"));
     let chip = chip.and_then(|rest| rest.split_once("-sdio")).map(|(chip, _)| chip);
     let matches =
         chip.is_some_and(|chip| CHIPS.contains(&chip)) || name.starts_with("regulatory.db");
-    matches && !NOT_CHOSEN.iter().any(|suffix| name.contains(suffix))
+    matches && !SKIPPED_VARIANT_SUFFIXES.iter().any(|suffix| name.contains(suffix))
 }
 
 /// Returns the name under which the package's install script would expose a file.
@@ -158,9 +158,9 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, name).unwrap();
         };
-        let add = |more| {
+        let add = |extra_dir| {
             let mut tree = Tree::default();
-            add(&mut tree, Board::Pi, &[dir.path().into()], more).map(|notes| (tree, notes))
+            add(&mut tree, Board::Pi, &[dir.path().into()], extra_dir).map(|notes| (tree, notes))
         };
         file("brcm/brcmfmac43430-sdio.bin");
         file("brcm/brcmfmac43456-sdio.bin");
@@ -179,13 +179,13 @@ mod tests {
         assert!(tree.has("usr/lib/firmware/regulatory.db.p7s"));
         assert!(!tree.has("usr/lib/firmware/brcm/brcmfmac4356-pcie.bin"));
         assert!(notes[0].contains("Zero 2 W has no Wi-Fi"), "{notes:?}");
-        let more = dir.path().join("more");
-        fs::create_dir_all(more.join("brcm")).unwrap();
-        fs::write(more.join("brcm/brcmfmac43436-sdio.bin"), "x").unwrap();
+        let extra_dir = dir.path().join("more");
+        fs::create_dir_all(extra_dir.join("brcm")).unwrap();
+        fs::write(extra_dir.join("brcm/brcmfmac43436-sdio.bin"), "x").unwrap();
         let name = "brcm/brcmfmac43430b0-sdio.raspberrypi,model-zero-2-w.bin";
-        symlink("brcmfmac43436-sdio.bin", more.join(name)).unwrap();
-        symlink("/etc/alternatives/regulatory.db", more.join("regulatory.db")).unwrap();
-        let (tree, notes) = add(Some(&more)).unwrap();
+        symlink("brcmfmac43436-sdio.bin", extra_dir.join(name)).unwrap();
+        symlink("/etc/alternatives/regulatory.db", extra_dir.join("regulatory.db")).unwrap();
+        let (tree, notes) = add(Some(&extra_dir)).unwrap();
         assert!(notes.is_empty() && tree.has(&format!("usr/lib/firmware/{name}")), "{notes:?}");
     }
 }

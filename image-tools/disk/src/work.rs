@@ -76,15 +76,15 @@ mod tests {
     fn only_stale_work_directories_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         // 4194305 exceeds the maximum PID.
-        let (left, used) = (dir.path().join("work-4194305-0"), dir.path().join("work-1-0"));
-        let others = dir.path().join("work-of-mine");
-        for path in [&left, &used, &others] {
+        let (stale, used) = (dir.path().join("work-4194305-0"), dir.path().join("work-1-0"));
+        let unrelated = dir.path().join("work-of-mine");
+        for path in [&stale, &used, &unrelated] {
             fs::create_dir(path).unwrap();
         }
-        let work = WorkDir::new(dir.path()).unwrap();
-        assert!(!left.exists() && used.exists() && others.exists() && work.top().exists());
-        let top = work.top().to_path_buf();
-        drop(work);
+        let work_dir = WorkDir::new(dir.path()).unwrap();
+        assert!(!stale.exists() && used.exists() && unrelated.exists() && work_dir.top().exists());
+        let top = work_dir.top().to_path_buf();
+        drop(work_dir);
         assert!(!top.exists());
     }
 }

@@ -158,14 +158,20 @@ pub fn write_autoboot(choice: BootChoice) -> String {
 /// content must be temporary: firmware without `[tryboot]` support applies the lines in that
 /// section on every boot.
 pub fn write_tryboot(slot: Slot) -> String {
-    let other = slot.other().partition();
-    autoboot("tryboot_a_b=1\n", slot, &format!("[tryboot]\nboot_partition={other}\n"), slot)
+    let other_partition = slot.other().partition();
+    autoboot(
+        "tryboot_a_b=1\n",
+        slot,
+        &format!("[tryboot]\nboot_partition={other_partition}\n"),
+        slot,
+    )
 }
 
-fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
+fn autoboot(all: &str, next: Slot, extra_sections: &str, default_slot: Slot) -> String {
     let next = next.partition();
-    let text =
-        format!("[all]\n{all}boot_partition={next}\n{more}{AUTOBOOT_DEFAULT_PREFIX}{back}\n");
+    let text = format!(
+        "[all]\n{all}boot_partition={next}\n{extra_sections}{AUTOBOOT_DEFAULT_PREFIX}{default_slot}\n"
+    );
     let gap = AUTOBOOT_BYTES.saturating_sub(text.len());
     text + &"\n".repeat(gap)
 }
@@ -176,19 +182,19 @@ fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
 /// The text does not name a slot.
 pub fn read_autoboot(text: &str) -> Result<BootChoice, BootError> {
     let mut section = "[all]";
-    let (mut found, mut back) = (None, None);
+    let (mut next_slot, mut default_slot) = (None, None);
     for line in text.lines().map(str::trim) {
         if let Some(slot) = line.strip_prefix(AUTOBOOT_DEFAULT_PREFIX) {
-            back = slot.parse().ok();
+            default_slot = slot.parse().ok();
         } else if line.starts_with('[') {
             section = line;
         } else if let ("[all]", Some(("boot_partition", number))) = (section, line.split_once('='))
         {
-            found = Slot::of_partition(number);
+            next_slot = Slot::of_partition(number);
         }
     }
-    let next = found.ok_or(BootError::Autoboot)?;
-    let slot = back.unwrap_or(next);
+    let next = next_slot.ok_or(BootError::Autoboot)?;
+    let slot = default_slot.unwrap_or(next);
     Ok(BootChoice { slot, once: (slot != next).then_some(next) })
 }
 

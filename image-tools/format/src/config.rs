@@ -131,7 +131,7 @@ impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Setting::Text(text) => write!(f, "{}", quoted(text)),
-            Setting::Flag(on) => write!(f, "{on}"),
+            Setting::Flag(enabled) => write!(f, "{enabled}"),
             Setting::Number(number) => write!(f, "{number}"),
         }
     }
@@ -288,10 +288,10 @@ impl NodeConfig {
             );
             self.network.gateway = None;
         }
-        if let (Some(own_address), Some(gateway)) = (self.network.address, self.network.gateway)
-            && !check::is_valid_gateway(own_address, gateway)
+        if let (Some(node_address), Some(gateway)) = (self.network.address, self.network.gateway)
+            && !check::is_valid_gateway(node_address, gateway)
         {
-            let (address, prefix) = own_address;
+            let (address, prefix) = node_address;
             reader.warn_at_key(
                 "gateway",
                 format!(
@@ -330,29 +330,29 @@ impl Network {
 /// without its password would be treated as open.
 fn parse_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
     let mut wifi = Wifi { ssid: String::new(), password: None, country: None };
-    let mut good = true;
+    let mut valid = true;
     for (key, value) in reader.table(value) {
         match key.as_str() {
             "ssid" => match reader.text(&value, check::ssid) {
                 Some(ssid) => wifi.ssid = ssid,
-                None => good = false,
+                None => valid = false,
             },
             "password" => match value.as_text() {
                 Some("") => wifi.password = None,
                 _ => {
                     wifi.password = reader.secret(&value, check::wifi_password);
-                    good &= wifi.password.is_some();
+                    valid &= wifi.password.is_some();
                 }
             },
             "country" => wifi.country = reader.text(&value, check::country),
             _ => reader.unknown(&value, &WIFI),
         }
     }
-    if good && wifi.ssid.is_empty() {
+    if valid && wifi.ssid.is_empty() {
         let text = "wifi has no ssid; set the network name, for example ssid = \"home\"";
         reader.warn(value, text.into());
     }
-    (good && !wifi.ssid.is_empty()).then_some(wifi)
+    (valid && !wifi.ssid.is_empty()).then_some(wifi)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub const DATA_LABEL: &str = "BRAMBLE-DATA";
 /// Files on the configuration partition.
 pub const CONFIG_FILE: &str = "bramble.toml";
 pub const STATUS_FILE: &str = "status.txt";
-pub const FOUNDING_FILE: &str = "founding.bramble";
+pub const BOOTSTRAP_FILE: &str = "founding.bramble";
 pub const GRUB_CONFIG_FILE: &str = "boot/grub/grub.cfg";
 pub const GRUB_ENVIRONMENT_FILE: &str = "boot/grub/grubenv";
 pub const AUTOBOOT_FILE: &str = "autoboot.txt";
@@ -63,7 +63,7 @@ pub const SOCKET: &str = "/run/bramble-init.sock";
 pub const INIT_FILE: &str = "init";
 pub const MODULES_FILE: &str = "etc/modules-load";
 /// Marker line in the module list. Modules after it are loaded only until the boot disk appears.
-pub const MODULES_UNTIL_DISK: &str = "# until the disk is there";
+pub const DISK_PROBE_MODULES_MARKER: &str = "# until the disk is there";
 /// Files in the root file system: `bramble-init`, the executables that it starts, and the list of
 /// modules to load, with one name per line.
 pub const ROOT_INIT: &str = "/sbin/bramble-init";

@@ -47,10 +47,10 @@ mod tests {
         let files = [("vmlinuz".to_string(), "ab".repeat(32))].into();
         let release = Release { version: "0.1.0-2026.11.28".into(), board: "x86".into(), files };
         assert_eq!(Release::parse(&release.render()).unwrap(), release);
-        let bare = Release::parse("version='1'\nboard='pi'\nlater='x'").unwrap();
-        assert!(bare.files.is_empty());
-        for bad in ["", "version = 1\nboard = 'pi'", "version = '1'", "{"] {
-            assert!(Release::parse(bad).is_err(), "{bad}");
+        let minimal = Release::parse("version='1'\nboard='pi'\nlater='x'").unwrap();
+        assert!(minimal.files.is_empty());
+        for invalid in ["", "version = 1\nboard = 'pi'", "version = '1'", "{"] {
+            assert!(Release::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -46,13 +46,14 @@ impl Header {
         let text = bytes.get(..HEADER_BYTES).ok_or(UpdateError::Magic)?;
         let text = text.strip_prefix(MAGIC.as_bytes()).ok_or(UpdateError::Magic)?;
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
-        let bad = |text: &str| UpdateError::Header(text.into());
-        let text = std::str::from_utf8(&text[..end]).map_err(|_| bad("not valid UTF-8"))?;
-        let header: Header = toml::from_str(text).map_err(|error| bad(error.message()))?;
+        let header_error = |text: &str| UpdateError::Header(text.into());
+        let text =
+            std::str::from_utf8(&text[..end]).map_err(|_| header_error("not valid UTF-8"))?;
+        let header: Header = toml::from_str(text).map_err(|error| header_error(error.message()))?;
         let digest =
             header.sha256.len() == 64 && header.sha256.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !digest || header.unpacked == 0 || header.unpacked > header.filesystem {
-            return Err(bad("invalid size or digest"));
+            return Err(header_error("invalid size or digest"));
         }
         Ok(header)
     }
@@ -107,11 +108,11 @@ mod tests {
 
     #[test]
     fn other_files_are_refused() {
-        let good = header().render().unwrap();
-        assert!(matches!(Header::parse(&good[..100]), Err(UpdateError::Magic)));
+        let valid = header().render().unwrap();
+        assert!(matches!(Header::parse(&valid[..100]), Err(UpdateError::Magic)));
         assert!(matches!(Header::parse(&[0; HEADER_BYTES]), Err(UpdateError::Magic)));
         for (from, to) in [("= 512", "= 0  "), ("abab", "xbab"), ("= 512", "= 9999")] {
-            let text = String::from_utf8(good.clone()).unwrap().replacen(from, to, 1);
+            let text = String::from_utf8(valid.clone()).unwrap().replacen(from, to, 1);
             let bytes = &text.as_bytes()[..HEADER_BYTES];
             assert!(matches!(Header::parse(bytes), Err(UpdateError::Header(_))), "{to}");
         }

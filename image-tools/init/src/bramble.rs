@@ -7,7 +7,7 @@ use super::settings::Settings;
 use super::tree::{BRAMBLE_CONFIG, write_file};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::config::{Role, Token};
-use bramble_image_format::layout::{BRAMBLE, DATA_DIR, FOUNDING_FILE, PRELOAD_DIR};
+use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR};
 use nix::sys::signal::SigSet;
 use std::fs::{self, File};
 use std::io;
@@ -23,7 +23,7 @@ const IDENTITY: &str = "identity";
 pub const NAME: &str = "bramble";
 /// The copy of the bootstrap file that bramble reads and then deletes. Using a copy ensures that
 /// only PID 1 writes to the card.
-pub const FOUNDING_COPY: &str = "/run/founding.bramble";
+pub const BOOTSTRAP_FILE_COPY: &str = "/run/founding.bramble";
 
 /// Reads the bramble binary into the page cache while drivers load, so that it starts faster.
 /// Skipped on a single CPU, where reading unneeded pages would only delay the drivers.
@@ -46,21 +46,21 @@ pub fn check(config: &mut NodeConfig) -> Vec<String> {
     if validation_error(&config.for_bramble()).is_none() {
         return warnings;
     }
-    let bare = NodeConfig::default();
+    let defaults = NodeConfig::default();
     // Validate each setting separately, so that one error does not hide another.
-    let token = NodeConfig { token: config.token.clone(), ..bare.clone() };
+    let token = NodeConfig { token: config.token.clone(), ..defaults.clone() };
     if let Some(reason) = validation_error(&token.for_bramble()) {
         warnings.push(reason);
         config.token = Token::Invalid;
     }
-    let attributes = NodeConfig { attributes: config.attributes.clone(), ..bare.clone() };
+    let attributes = NodeConfig { attributes: config.attributes.clone(), ..defaults.clone() };
     if let Some(reason) = validation_error(&attributes.for_bramble()) {
         warnings.push(format!("{reason}; attributes ignored"));
         config.attributes.clear();
     }
     config.bramble.retain(|key, setting| {
         let isolated = [(key.clone(), setting.clone())].into();
-        let isolated = NodeConfig { bramble: isolated, ..bare.clone() };
+        let isolated = NodeConfig { bramble: isolated, ..defaults.clone() };
         let reason = validation_error(&isolated.for_bramble());
         if let Some(reason) = &reason {
             warnings.push(format!("[bramble] {key} ignored: {reason}"));
@@ -99,7 +99,7 @@ pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
         [BRAMBLE, config.role.subcommand(), "--data-dir", DATA_DIR].map(String::from).to_vec();
     // An agent cannot bootstrap a cluster.
     if config.role != Role::Agent && provide_bootstrap_file(settings) {
-        command.extend(["--founding".to_string(), FOUNDING_COPY.to_string()]);
+        command.extend(["--founding".to_string(), BOOTSTRAP_FILE_COPY.to_string()]);
     }
     ServiceSpec { name: NAME.into(), command, logged: true, log_to_console, once: false }
 }
@@ -107,21 +107,21 @@ pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
 /// Copies the bootstrap file for bramble. A file on the card is offered until bramble has used it.
 /// A file on a read-only CD is offered only while the node has no cluster.
 fn provide_bootstrap_file(settings: &Settings) -> bool {
-    let read_from_disk = || fs::read(fat::path(FOUNDING_FILE)).ok();
+    let read_from_disk = || fs::read(fat::path(BOOTSTRAP_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
     let cd = settings.bootstrap_file.as_ref().filter(|_| !belongs);
     let Some(bootstrap_file) = cd.cloned().or_else(read_from_disk) else { return false };
-    write_file(FOUNDING_COPY, bootstrap_file, 0o600);
-    Path::new(FOUNDING_COPY).exists()
+    write_file(BOOTSTRAP_FILE_COPY, bootstrap_file, 0o600);
+    Path::new(BOOTSTRAP_FILE_COPY).exists()
 }
 
 /// Removes the bootstrap file from the card after bramble has used it and removed its copy.
 pub fn remove_used_bootstrap_file() {
-    if fat::path(FOUNDING_FILE).exists() && !Path::new(FOUNDING_COPY).exists() {
-        match fat::remove(FOUNDING_FILE) {
+    if fat::path(BOOTSTRAP_FILE).exists() && !Path::new(BOOTSTRAP_FILE_COPY).exists() {
+        match fat::remove(BOOTSTRAP_FILE) {
             Ok(()) => log("removed the used bootstrap file from the card"),
             Err(error) => log(&format!(
-                "failed to remove the used {FOUNDING_FILE}: {error}. Remove it manually"
+                "failed to remove the used {BOOTSTRAP_FILE}: {error}. Remove it manually"
             )),
         }
     }

@@ -30,7 +30,7 @@ const FILE: &str = "clock";
 
 /// Advances the clock to the last saved time, because many boards have no real-time clock.
 pub fn restore() {
-    let saved = fs::metadata(state_dir().join(FILE)).and_then(|found| found.modified());
+    let saved = fs::metadata(state_dir().join(FILE)).and_then(|metadata| metadata.modified());
     let Ok(saved) = saved else { return };
     if saved > SystemTime::now() {
         let _ = set(saved);
@@ -70,12 +70,12 @@ fn correct(offset: f64) {
         return;
     }
     let now = SystemTime::now();
-    let right = if offset > 0.0 {
+    let corrected = if offset > 0.0 {
         now.checked_add(Duration::from_secs_f64(offset))
     } else {
         now.checked_sub(Duration::from_secs_f64(-offset))
     };
-    match right.ok_or(io::ErrorKind::InvalidData.into()).and_then(set) {
+    match corrected.ok_or(io::ErrorKind::InvalidData.into()).and_then(set) {
         Ok(()) => log(&format!("the clock was off by {offset:.1} s and has been corrected")),
         Err(error) => log(&format!("failed to set the clock: {error}")),
     }
@@ -97,11 +97,11 @@ fn measure_offset() -> Option<f64> {
 }
 
 fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr = match server {
+    let unspecified: IpAddr = match server {
         SocketAddr::V4(_) => [0; 4].into(),
         SocketAddr::V6(_) => [0u8; 16].into(),
     };
-    let socket = UdpSocket::bind((any, 0))?;
+    let socket = UdpSocket::bind((unspecified, 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(socket)
@@ -191,16 +191,16 @@ fn addresses(response: &[u8], request: &[u8]) -> Option<Vec<IpAddr>> {
     let read_u16 =
         |at: usize| Some(u16::from_be_bytes([*response.get(at)?, *response.get(at + 1)?]));
     let mut at = request.len();
-    let mut found = Vec::new();
+    let mut ips = Vec::new();
     for _ in 0..read_u16(6)? {
         at = after_name(response, at)?;
         let (kind, length) = (read_u16(at)?, usize::from(read_u16(at + 8)?));
         if let (ADDRESS, Some(&[a, b, c, d])) = (kind, response.get(at + 10..at + 10 + length)) {
-            found.push([a, b, c, d].into());
+            ips.push([a, b, c, d].into());
         }
         at += 10 + length;
     }
-    Some(found)
+    Some(ips)
 }
 
 /// Returns the offset after a DNS name, which ends with a zero byte or a compression pointer.
@@ -225,17 +225,17 @@ mod tests {
         (response[0], response[1]) = (0x24, 2);
         response[24..32].copy_from_slice(&nonce);
         response[40..48].copy_from_slice(&[0xe9, 0x2f, 0x8d, 0x80, 0x80, 0, 0, 0]);
-        let right = f64::from(0xe92f_8d80u32) - NTP_TO_UNIX as f64 + 0.5;
-        assert_eq!(time(&response, &nonce), Some(right));
+        let expected = f64::from(0xe92f_8d80u32) - NTP_TO_UNIX as f64 + 0.5;
+        assert_eq!(time(&response, &nonce), Some(expected));
         assert_eq!(time(&response, &[8; 8]), None, "an answer to somebody else");
         assert_eq!(time(&response[..40], &nonce), None);
         for (at, value) in [(0, 0xe4), (0, 0x23), (1, 0), (1, 16)] {
-            let mut bad = response;
-            bad[at] = value;
-            assert_eq!(time(&bad, &nonce), None, "{at} {value}");
+            let mut invalid = response;
+            invalid[at] = value;
+            assert_eq!(time(&invalid, &nonce), None, "{at} {value}");
         }
         response[40..44].copy_from_slice(&[0, 0, 0, 1]);
-        assert!(time(&response, &nonce).unwrap() > right, "after 2036");
+        assert!(time(&response, &nonce).unwrap() > expected, "after 2036");
     }
 
     #[test]
@@ -246,8 +246,8 @@ mod tests {
         response[7] = 2;
         response.extend(b"\xc0\x0c\x00\x05\x00\x01\x00\x00\x00\x00\x00\x03\x01b\x00");
         response.extend(b"\x01b\x00\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x0a\x00\x00\x01");
-        let found: IpAddr = [10, 0, 0, 1].into();
-        assert_eq!(addresses(&response, &request), Some(vec![found]));
+        let expected: IpAddr = [10, 0, 0, 1].into();
+        assert_eq!(addresses(&response, &request), Some(vec![expected]));
         assert_eq!(addresses(&response[..response.len() - 8], &request), None, "cut off");
         response[0] = 1;
         assert_eq!(addresses(&response, &request), None, "another's");

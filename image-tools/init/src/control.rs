@@ -35,21 +35,22 @@ pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<PendingRequest>> {
     fs::set_permissions(SOCKET, fs::Permissions::from_mode(0o600))?;
     let (sender, receiver) = sync_channel(WAITING_MAX);
     let wake = Arc::new(wake);
-    let open = Arc::new(AtomicUsize::new(0));
+    let connections = Arc::new(AtomicUsize::new(0));
     let accept = move || {
         for stream in listener.incoming().flatten() {
-            if open.fetch_add(1, Ordering::SeqCst) >= CONNECTIONS_MAX {
-                open.fetch_sub(1, Ordering::SeqCst);
+            if connections.fetch_add(1, Ordering::SeqCst) >= CONNECTIONS_MAX {
+                connections.fetch_sub(1, Ordering::SeqCst);
                 continue;
             }
-            let (sender, wake, open) = (sender.clone(), Arc::clone(&wake), Arc::clone(&open));
-            let counted = Arc::clone(&open);
+            let (sender, wake, connections) =
+                (sender.clone(), Arc::clone(&wake), Arc::clone(&connections));
+            let counter = Arc::clone(&connections);
             let serve = move || {
                 serve(&stream, &sender, &wake);
-                open.fetch_sub(1, Ordering::SeqCst);
+                connections.fetch_sub(1, Ordering::SeqCst);
             };
             if spawn(serve).is_err() {
-                counted.fetch_sub(1, Ordering::SeqCst);
+                counter.fetch_sub(1, Ordering::SeqCst);
             }
         }
     };

@@ -63,8 +63,8 @@ fn try_mount(device: &Path) -> nix::Result<()> {
 
 /// Runs e2fsck, first with safe repairs only and then, if errors remain, with all repairs.
 fn check(device: &Path) {
-    for how in ["-p", "-y"] {
-        match Command::new(E2FSCK).arg(how).arg(device).status() {
+    for flag in ["-p", "-y"] {
+        match Command::new(E2FSCK).arg(flag).arg(device).status() {
             Ok(status) if status.code().is_some_and(|code| code < UNCORRECTED) => return,
             Ok(_) => {}
             Err(error) => return log(&format!("{E2FSCK}: {error}")),
@@ -112,7 +112,7 @@ impl Superblock {
 }
 
 fn has_errors(device: &Path) -> bool {
-    Superblock::read(device).is_ok_and(|found| found.errors)
+    Superblock::read(device).is_ok_and(|superblock| superblock.errors)
 }
 
 /// Returns the sector count to grow the data partition to, or `None` if it cannot grow.
@@ -136,10 +136,10 @@ fn grow(disk: &Disk) -> io::Result<()> {
         let (start, length) = (entry.start * SECTOR_BYTES, entry.count * SECTOR_BYTES);
         sys::resize_partition(&File::open(disk.path())?, DATA_PARTITION, start, length)?;
     }
-    let found = Superblock::read(&device)?;
-    let blocks = entry.count * SECTOR_BYTES / found.block_bytes;
+    let superblock = Superblock::read(&device)?;
+    let blocks = entry.count * SECTOR_BYTES / superblock.block_bytes;
     // A remainder that is too small for a block group stays unused.
-    if blocks.saturating_sub(found.blocks) * found.block_bytes > 32 << 20 {
+    if blocks.saturating_sub(superblock.blocks) * superblock.block_bytes > 32 << 20 {
         log(&format!("growing the data partition to {} MiB", entry.count >> 11));
         sys::resize_ext4(&File::open(DATA_DIR)?, blocks)?;
     }
@@ -184,10 +184,10 @@ mod tests {
         bytes[0x38..0x3b].copy_from_slice(&[0x53, 0xef, 3]);
         bytes[0x4..0x8].copy_from_slice(&8192u32.to_le_bytes());
         bytes[0x18] = 2;
-        let found = Superblock { blocks: 8192, block_bytes: 4096, errors: true };
-        assert_eq!(Superblock::parse(&bytes), Some(found));
+        let expected = Superblock { blocks: 8192, block_bytes: 4096, errors: true };
+        assert_eq!(Superblock::parse(&bytes), Some(expected));
         (bytes[0x150], bytes[0x60], bytes[0x3a]) = (1, 0x80, 1);
-        let found = Superblock::parse(&bytes).unwrap();
-        assert_eq!((found.blocks, found.errors), ((1 << 32) + 8192, false));
+        let expected = Superblock::parse(&bytes).unwrap();
+        assert_eq!((expected.blocks, expected.errors), ((1 << 32) + 8192, false));
     }
 }

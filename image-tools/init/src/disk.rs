@@ -126,21 +126,21 @@ pub fn disks() -> Vec<String> {
     const FIRST: [&str; 5] = ["mmcblk", "nvme", "vd", "sd", "xvd"];
     let Ok(entries) = fs::read_dir("/sys/block") else { return Vec::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let mut found: Vec<(usize, String)> = names
+    let mut candidates: Vec<(usize, String)> = names
         .filter_map(|name| {
             let rank = FIRST.iter().position(|prefix| name.starts_with(prefix))?;
             // The boot areas of an eMMC are not disks.
             (!name.contains("boot") && !name.contains("rpmb")).then_some((rank, name))
         })
         .collect();
-    found.sort();
-    found.into_iter().map(|(_, name)| name).collect()
+    candidates.sort();
+    candidates.into_iter().map(|(_, name)| name).collect()
 }
 
 /// Returns the node's disk, or `None` if it has not appeared yet.
 pub fn find() -> Option<Disk> {
-    let ours = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
-    disks().into_iter().map(Disk).find(ours)
+    let is_node_disk = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
+    disks().into_iter().map(Disk).find(is_node_disk)
 }
 
 #[cfg(test)]

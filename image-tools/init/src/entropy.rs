@@ -34,9 +34,9 @@ pub fn gather() {
                 log(&format!("failed to use the saved random seed: {error}"));
             }
         }
-        let (ready, waits) = channel();
+        let (ready, receiver) = channel();
         let warning_thread = thread::Builder::new().stack_size(64 << 10).spawn(move || {
-            if waits.recv_timeout(WARN_AFTER) == Err(RecvTimeoutError::Timeout) {
+            if receiver.recv_timeout(WARN_AFTER) == Err(RecvTimeoutError::Timeout) {
                 log("waiting for entropy: this CPU has no random number generator");
             }
         });

@@ -56,9 +56,9 @@ pub fn write(name: &str, bytes: &[u8]) -> io::Result<()> {
         return Ok(());
     }
     let writable = Writable::open()?;
-    let written = put(&path, bytes);
+    let result = put(&path, bytes);
     drop(writable);
-    written
+    result
 }
 
 /// Removes a file from the configuration partition.
@@ -82,9 +82,9 @@ fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
     let temp_path = path.with_extension("new");
     let mut file = File::create(&temp_path)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let result = file.write_all(bytes).and_then(|()| file.sync_all());
     drop(file);
-    if let Err(error) = written.and_then(|()| fs::rename(&temp_path, path)) {
+    if let Err(error) = result.and_then(|()| fs::rename(&temp_path, path)) {
         let _ = fs::remove_file(&temp_path);
         return Err(error);
     }

@@ -59,8 +59,8 @@ impl MachineId {
 /// Parses the ID and the digest of the hardware that it was created on.
 fn parse(text: &str) -> Option<(&str, &str)> {
     let (id, hardware) = text.trim_end().split_once(' ')?;
-    let good = |text: &str| text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-    (good(id) && good(hardware)).then_some((id, hardware))
+    let is_valid = |text: &str| text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
+    (is_valid(id) && is_valid(hardware)).then_some((id, hardware))
 }
 
 /// Returns a digest of the host's serial numbers or, if it has none, of its MAC addresses. MAC
@@ -95,9 +95,10 @@ fn network_interfaces() -> Vec<(String, [u8; 6])> {
         let address = fs::read_to_string(path.join("address")).ok()?;
         Some((device.to_string_lossy().into_owned(), parse_mac(&address)?))
     };
-    let mut found: Vec<_> = entries.flatten().filter_map(|entry| interface(entry.path())).collect();
-    found.sort();
-    found
+    let mut interfaces: Vec<_> =
+        entries.flatten().filter_map(|entry| interface(entry.path())).collect();
+    interfaces.sort();
+    interfaces
 }
 
 /// Returns the node's default hostname. It is persisted, because network interfaces may change.
@@ -150,10 +151,10 @@ mod tests {
 
     #[test]
     fn saved_id_is_read_and_a_torn_one_is_rejected() {
-        let (id, on) = ("0".repeat(32), "f".repeat(32));
-        assert_eq!(parse(&format!("{id} {on}\n")), Some((&id[..], &on[..])));
-        for bad in ["", "\n", "00 ff", &id, &format!("{id} "), &format!("{id}\n{on}")] {
-            assert_eq!(parse(bad), None, "{bad}");
+        let (id, hardware) = ("0".repeat(32), "f".repeat(32));
+        assert_eq!(parse(&format!("{id} {hardware}\n")), Some((&id[..], &hardware[..])));
+        for invalid in ["", "\n", "00 ff", &id, &format!("{id} "), &format!("{id}\n{hardware}")] {
+            assert_eq!(parse(invalid), None, "{invalid}");
         }
         assert_ne!(random_id(), random_id());
         assert_eq!(random_id().len(), 32);

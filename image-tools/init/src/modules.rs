@@ -4,7 +4,7 @@
 
 use super::console::log;
 use super::sys;
-use bramble_image_format::layout::MODULES_UNTIL_DISK;
+use bramble_image_format::layout::DISK_PROBE_MODULES_MARKER;
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io;
@@ -21,7 +21,7 @@ pub fn load_list(list: &Path, disk_present: impl Fn() -> bool) {
     let Ok(text) = fs::read_to_string(list) else { return };
     let mut needed = true;
     for path in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        if path == MODULES_UNTIL_DISK {
+        if path == DISK_PROBE_MODULES_MARKER {
             needed = false;
             continue;
         }
@@ -70,11 +70,11 @@ impl Modules {
 
     fn parse(dir: &Path, dependencies: &str, aliases: &str, soft: &str) -> Self {
         let mut modules = Self { dir: dir.into(), ..Self::default() };
-        for (file, needs) in dependencies.lines().filter_map(|line| line.split_once(':')) {
+        for (file, deps) in dependencies.lines().filter_map(|line| line.split_once(':')) {
             // In modules.dep each module comes before its dependencies, so the last one is loaded
             // first.
-            let needs = needs.split_ascii_whitespace().rev().map(name_of).collect();
-            modules.files.insert(name_of(file), (file.to_string(), needs));
+            let deps = deps.split_ascii_whitespace().rev().map(name_of).collect();
+            modules.files.insert(name_of(file), (file.to_string(), deps));
         }
         for line in aliases.lines() {
             if let ["alias", pattern, name] = words(line)[..] {
@@ -124,8 +124,8 @@ impl Modules {
         if self.files.contains_key(&name) {
             return vec![name];
         }
-        let fits = self.aliases.iter().filter(|(pattern, _)| matches(pattern, alias));
-        fits.map(|(_, name)| name.clone()).collect()
+        let matching = self.aliases.iter().filter(|(pattern, _)| matches(pattern, alias));
+        matching.map(|(_, name)| name.clone()).collect()
     }
 
     /// Appends the files of a module and its dependencies in load order, skipping modules that were
@@ -139,9 +139,9 @@ impl Modules {
                 self.order(&name, files);
             }
         }
-        let Some((file, needs)) = self.files.get(name).cloned() else { return };
-        for need in needs {
-            self.order(&need, files);
+        let Some((file, deps)) = self.files.get(name).cloned() else { return };
+        for dep in deps {
+            self.order(&dep, files);
         }
         files.push(file);
     }
@@ -216,11 +216,12 @@ fn match_byte(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
         b'[' => {
             let end = at + pattern[at..].iter().position(|byte| *byte == b']')?;
             let set = &pattern[at + 1..end];
-            let range = |three: &[u8]| three[1] == b'-' && (three[0]..=three[2]).contains(&byte);
-            let fits = set.contains(&byte) || set.windows(3).any(range);
-            fits.then_some(end + 1)
+            let range =
+                |window: &[u8]| window[1] == b'-' && (window[0]..=window[2]).contains(&byte);
+            let matched = set.contains(&byte) || set.windows(3).any(range);
+            matched.then_some(end + 1)
         }
-        same => (*same == byte).then_some(at + 1),
+        literal => (*literal == byte).then_some(at + 1),
     }
 }
 
@@ -230,7 +231,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_in_a_shell() {
-        for (pattern, text, fits) in [
+        for (pattern, text, expected) in [
             ("virtio:d00000001v*", "virtio:d00000001v00001AF4", true),
             ("virtio:d00000001v*", "virtio:d00000002v00001AF4", false),
             ("pci:v*d*sv*sd*bc01sc06i01*", "pci:v00008086d2922sv1sd1bc01sc06i01", true),
@@ -240,7 +241,7 @@ mod tests {
             ("a", "ab", false),
             ("", "", true),
         ] {
-            assert_eq!(matches(pattern, text), fits, "{pattern} {text}");
+            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
         }
     }
 

@@ -120,8 +120,8 @@ impl Node {
                 log("trial slot was not confirmed in time, rolling back");
                 self.pending_shutdown = Some(ShutdownMode::Reboot);
             }
-            if let Some(how) = self.pending_shutdown {
-                power::shut_down(how, self.services.pid(bramble::NAME), &mut self.watchdog);
+            if let Some(mode) = self.pending_shutdown {
+                power::shut_down(mode, self.services.pid(bramble::NAME), &mut self.watchdog);
             }
             let now = Instant::now();
             let next_poll = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
@@ -172,14 +172,14 @@ impl Node {
             }
         }
         loop {
-            let (pid, how, good) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+            let (pid, exit_reason, success) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::Exited(pid, code)) => (pid, format!("exit {code}"), code == 0),
                 Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, signal.to_string(), false),
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };
-            if let Some(name) = self.services.on_exit(pid, &how) {
-                self.on_one_shot_exit(&name, good);
+            if let Some(name) = self.services.on_exit(pid, &exit_reason) {
+                self.on_one_shot_exit(&name, success);
             } else if self.services.pid(bramble::NAME).is_none() && self.bramble_enabled {
                 self.cluster_poll.cluster = None;
                 self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
@@ -214,17 +214,17 @@ impl Node {
         };
         let agent = cluster.connected_agent_id().map(String::from);
         // A dedicated master has no agent, so it loads its images for all nodes.
-        let settled = match self.config.role {
+        let joined = match self.config.role {
             Role::Master => cluster.leader.is_some(),
             _ => agent.is_some(),
         };
         self.cluster_poll.next_poll =
-            Instant::now() + if settled { POLL_INTERVAL_JOINED } else { POLL_INTERVAL_JOINING };
+            Instant::now() + if joined { POLL_INTERVAL_JOINED } else { POLL_INTERVAL_JOINING };
         bramble::remove_used_bootstrap_file();
         // Load the modules that no device triggers. Loading them earlier would delay bramble's
         // startup.
         self.modules.load_names(ROOT_MODULES_FILE);
-        if settled {
+        if joined {
             self.complete_self_update(agent.as_deref());
             self.load_next(agent.as_deref());
         }
@@ -265,22 +265,22 @@ impl Node {
     }
 
     /// Handles the exit of a one-shot service.
-    fn on_one_shot_exit(&mut self, name: &str, good: bool) {
-        if name == self_update::UNDRAIN_SERVICE && good {
+    fn on_one_shot_exit(&mut self, name: &str, success: bool) {
+        if name == self_update::UNDRAIN_SERVICE && success {
             self.clear_self_update();
         }
         if name.starts_with(bramble::LOAD) {
-            self.loaded(name, good);
+            self.loaded(name, success);
         }
     }
 
-    fn loaded(&mut self, name: &str, good: bool) {
+    fn loaded(&mut self, name: &str, success: bool) {
         let Some(path) = self.loading.take() else { return };
         // Load the next archive immediately, or retry the failed archive after a delay.
         self.cluster_poll.next_poll =
-            Instant::now() + if good { Duration::ZERO } else { LOAD_RETRY_DELAY };
-        self.failed_loads = if good { 0 } else { self.failed_loads + 1 };
-        if good {
+            Instant::now() + if success { Duration::ZERO } else { LOAD_RETRY_DELAY };
+        self.failed_loads = if success { 0 } else { self.failed_loads + 1 };
+        if success {
             log(&format!("{name}: done"));
         } else if self.failed_loads < LOADS_MAX {
             return log(&format!("{name} failed, retrying"));
@@ -289,7 +289,7 @@ impl Node {
             // The archive is moved aside below, so that it is not retried forever.
             self.warnings.push(format!("{name} failed; see /run/log/{name}.log"));
         }
-        let put_away = if good {
+        let put_away = if success {
             fs::remove_file(&path)
         } else {
             fs::rename(&path, identity::state_dir().join(path.file_name().unwrap_or_default()))
@@ -307,7 +307,7 @@ impl Node {
             .services
             .recent_failures(bramble::NAME)
             .filter(|(exits, _)| *exits >= CRASH_LOOP_EXITS);
-        let starts =
+        let starting =
             self.bramble_enabled && self.cluster_poll.cluster.is_none() && failure.is_none();
         let state = match (&self.cluster_poll.cluster, failure) {
             _ if !self.bramble_enabled => "bramble is not running".to_string(),
@@ -334,7 +334,7 @@ impl Node {
             addresses: net::addresses(),
             api_port: self.config.api_port(),
             state,
-            starting: starts,
+            starting,
             cluster: self.cluster_poll.cluster.clone(),
             warnings: complaints,
             ignored_settings: self.ignored_settings.clone(),

@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const UNMOUNTS_MAX: usize = 40;
 
 /// Stops all processes, then reboots or powers off. `bramble` is bramble's PID, if it is running.
-pub fn shut_down(how: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
-    log(match how {
+pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
+    log(match mode {
         ShutdownMode::Poweroff => "powering off",
         ShutdownMode::Reboot | ShutdownMode::TryBoot => "rebooting",
     });
@@ -47,10 +47,10 @@ pub fn shut_down(how: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdo
     entropy::save_seed(false);
     nix::unistd::sync();
     unmount_file_systems(watchdog);
-    if how == ShutdownMode::Poweroff {
+    if mode == ShutdownMode::Poweroff {
         watchdog.stop();
     }
-    let error = sys::reboot(how);
+    let error = sys::reboot(mode);
     log(&format!("reboot system call failed: {error}"));
     // If power-off fails, try to reboot. If that also fails, exiting PID 1 causes a kernel panic,
     // which reboots the host.
@@ -98,13 +98,13 @@ fn alive(pid: Pid) -> bool {
     kill(pid, None).is_ok()
 }
 
-/// Returns all processes other than PID 1 whose command line matches `fits`.
-fn processes(fits: fn(&[u8]) -> bool) -> Vec<Pid> {
+/// Returns all processes other than PID 1 whose command line matches `predicate`.
+fn processes(predicate: fn(&[u8]) -> bool) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let pids = names.filter_map(|name| name.parse().ok()).filter(|pid| *pid != 1);
     let command = |pid: &i32| fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    pids.filter(|pid| fits(&command(pid))).map(Pid::from_raw).collect()
+    pids.filter(|pid| predicate(&command(pid))).map(Pid::from_raw).collect()
 }
 
 /// Returns `false` for kernel threads, which have no command line.

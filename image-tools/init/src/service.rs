@@ -135,7 +135,7 @@ impl Services {
 
     /// Records a process exit and returns the service name if it is a one-shot. Most reaped
     /// processes are orphans that belong to no service.
-    pub fn on_exit(&mut self, pid: Pid, how: &str) -> Option<String> {
+    pub fn on_exit(&mut self, pid: Pid, exit_reason: &str) -> Option<String> {
         let at = self.0.iter().position(|service| service.pid == Some(pid))?;
         if self.0[at].spec.once {
             return Some(self.0.remove(at).spec.name);
@@ -149,7 +149,7 @@ impl Services {
         service.exits += 1;
         service.next = now + service.restart_delay;
         log(&format!(
-            "{} exited ({how}), restarting in {:.1} s",
+            "{} exited ({exit_reason}), restarting in {:.1} s",
             service.spec.name,
             service.restart_delay.as_secs_f32()
         ));
@@ -314,8 +314,8 @@ mod tests {
         assert_eq!((services.0[0].exits, services.0[0].restart_delay), (1, RESTART_DELAY_MIN * 2));
         services.remove("one");
         assert!(services.recent_failures("one").is_none());
-        let once = ServiceSpec::background("once", vec!["/bin/true".into()]);
-        services.add(ServiceSpec { once: true, ..once });
+        let one_shot = ServiceSpec::background("once", vec!["/bin/true".into()]);
+        services.add(ServiceSpec { once: true, ..one_shot });
         services.start_due();
         let pid = services.pid("once").expect("it runs");
         nix::sys::wait::waitpid(pid, None).unwrap();

@@ -8,7 +8,7 @@ use super::console::log;
 use super::fat;
 use bramble_image_format::NodeConfig;
 use bramble_image_format::config::ConfigWarning;
-use bramble_image_format::layout::{CONFIG_FILE, FOUNDING_FILE};
+use bramble_image_format::layout::{BOOTSTRAP_FILE, CONFIG_FILE};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
@@ -44,7 +44,7 @@ impl Settings {
         log("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(text);
-        let bootstrap = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
+        let bootstrap = file_in(&cd, BOOTSTRAP_FILE).map(<[u8]>::to_vec);
         Settings { config, ignored_settings: left_out, bootstrap_file: bootstrap }
     }
 }
@@ -105,13 +105,14 @@ mod tests {
 
     #[test]
     fn files_are_found_in_an_archive_and_nowhere_else() {
-        let long = vec![b'x'; 1000];
-        let tar = [entry("other", &long), entry("./bramble.toml", b"role"), vec![0; 1024]].concat();
+        let large_file = vec![b'x'; 1000];
+        let tar =
+            [entry("other", &large_file), entry("./bramble.toml", b"role"), vec![0; 1024]].concat();
         assert_eq!(file_in(&tar, CONFIG_FILE), Some(&b"role"[..]));
-        assert_eq!(file_in(&tar, "other"), Some(&long[..]));
-        assert_eq!(file_in(&tar, FOUNDING_FILE), None);
-        for bad in [&[][..], &[0; 4096], &[b'x'; 4096], &tar[..1200]] {
-            assert_eq!(file_in(bad, CONFIG_FILE), None);
+        assert_eq!(file_in(&tar, "other"), Some(&large_file[..]));
+        assert_eq!(file_in(&tar, BOOTSTRAP_FILE), None);
+        for invalid in [&[][..], &[0; 4096], &[b'x'; 4096], &tar[..1200]] {
+            assert_eq!(file_in(invalid, CONFIG_FILE), None);
         }
     }
 }

@@ -105,8 +105,8 @@ impl Slots {
 
     /// Returns the seconds until rollback, if the running slot is on trial.
     pub fn trial_seconds_left(&self) -> Option<u64> {
-        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-        self.deadline.map(|deadline| left(deadline).as_secs())
+        let remaining = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        self.deadline.map(|deadline| remaining(deadline).as_secs())
     }
 
     /// Returns whether the running slot's trial deadline has passed.
@@ -184,8 +184,8 @@ impl Slots {
         if self.default_slot() != self.running {
             return Err(SlotError::OnTrial);
         }
-        let spare = self.spare_release().ok_or(SlotError::SpareEmpty)?;
-        log(&format!("next boot uses slot {}, version {}", self.running.other(), spare.version));
+        let release = self.spare_release().ok_or(SlotError::SpareEmpty)?;
+        log(&format!("next boot uses slot {}, version {}", self.running.other(), release.version));
         if self.loader == Loader::Pi && Path::new(TRYBOOT_KERNEL).exists() {
             let text = write_tryboot(self.running);
             fat::write(AUTOBOOT_FILE, text.as_bytes()).map_err(SlotError::Write)?;

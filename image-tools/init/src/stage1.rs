@@ -37,7 +37,7 @@ pub fn run() -> String {
 }
 
 fn boot() -> Result<Infallible, String> {
-    let failed = |what: &str, error: &dyn std::fmt::Display| format!("{what}: {error}");
+    let failed = |context: &str, error: &dyn std::fmt::Display| format!("{context}: {error}");
     for (kind, at) in [("devtmpfs", "/dev"), ("proc", "/proc"), ("sysfs", "/sys")] {
         let _ = fs::create_dir(at);
         let mounted = mount(Some(kind), at, Some(kind), MsFlags::empty(), None::<&str>);
@@ -119,12 +119,12 @@ fn slot() -> Slot {
         let partition = number("partition")?;
         [Slot::A, Slot::B].into_iter().find(|slot| slot.partition() == partition)
     };
-    let chosen = || {
+    let configured = || {
         let text = fs::read_to_string(Path::new(BOOT_DIR).join(AUTOBOOT_FILE)).ok()?;
         let (next, _) = read_autoboot(&text).ok()?.next();
         Some(if number("tryboot") == Some(1) { next.other() } else { next })
     };
-    running_slot(&arguments).or_else(booted).or_else(chosen).unwrap_or(Slot::A)
+    running_slot(&arguments).or_else(booted).or_else(configured).unwrap_or(Slot::A)
 }
 
 fn is_mounted(at: &str) -> bool {

@@ -248,10 +248,10 @@ impl StatusReporter {
         }
     }
 
-    fn is_due(&self, starts: bool, now: Instant) -> bool {
+    fn is_due(&self, starting: bool, now: Instant) -> bool {
         let rested = self.last_write.is_none_or(|last| now - last >= WRITE_INTERVAL_MIN);
-        let starts = starts && now - self.start < START_MAX;
-        now - self.changed >= DEBOUNCE && rested && !starts
+        let starting = starting && now - self.start < START_MAX;
+        now - self.changed >= DEBOUNCE && rested && !starting
     }
 
     fn write(&mut self, now: Instant) {

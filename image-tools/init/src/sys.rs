@@ -172,8 +172,8 @@ pub fn random(wait: bool) -> io::Result<Seed> {
     let mut seed = Seed::default();
     loop {
         // SAFETY: the kernel writes at most the array's length.
-        let read = unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), flags) };
-        match usize::try_from(read) {
+        let result = unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), flags) };
+        match usize::try_from(result) {
             Ok(count) if count == seed.len() => return Ok(seed),
             // A short read does not happen for a request this small.
             Ok(_) => {}
@@ -208,11 +208,11 @@ pub enum ShutdownMode {
 }
 
 /// Reboots or powers off the host immediately. Returns only if the system call fails.
-pub fn reboot(how: ShutdownMode) -> io::Error {
+pub fn reboot(mode: ShutdownMode) -> io::Error {
     const MAGIC: [libc::c_int; 2] =
         [libc::LINUX_REBOOT_MAGIC1 as libc::c_int, libc::LINUX_REBOOT_MAGIC2];
     let argument = c"0 tryboot";
-    let command = match how {
+    let command = match mode {
         ShutdownMode::Reboot => libc::LINUX_REBOOT_CMD_RESTART,
         ShutdownMode::TryBoot => libc::LINUX_REBOOT_CMD_RESTART2,
         ShutdownMode::Poweroff => libc::LINUX_REBOOT_CMD_POWER_OFF,

@@ -190,10 +190,10 @@ mod tests {
         }
 
         fn stage(&self, header: &Header, content: &[u8]) -> Result<String, StageError> {
-            self.stage_packed(header, &packed(content))
+            self.stage_compressed(header, &packed(content))
         }
 
-        fn stage_packed(&self, header: &Header, content: &[u8]) -> Result<String, StageError> {
+        fn stage_compressed(&self, header: &Header, content: &[u8]) -> Result<String, StageError> {
             let (file, slot) = (self.dir.path().join("update"), self.dir.path().join("slot"));
             fs::write(&file, [&header.render().unwrap(), content].concat()).unwrap();
             write(&file, &slot, "x86")
@@ -221,16 +221,16 @@ mod tests {
     #[test]
     fn invalid_updates_leave_the_slot_unchanged() {
         let lab = Lab::new();
-        let good = lab.header();
+        let valid = lab.header();
         let mut damaged = lab.content.clone();
         damaged[300_000] ^= 1;
         let rejected = [
-            lab.stage(&Header { board: "pi".into(), ..good.clone() }, &lab.content),
-            lab.stage(&Header { filesystem: 500_001, ..good.clone() }, &lab.content),
-            lab.stage(&good, &damaged),
-            lab.stage(&good, &lab.content[..399_999]),
-            lab.stage_packed(&good, &packed(&lab.content)[..9_999]),
-            lab.stage_packed(&good, &lab.content),
+            lab.stage(&Header { board: "pi".into(), ..valid.clone() }, &lab.content),
+            lab.stage(&Header { filesystem: 500_001, ..valid.clone() }, &lab.content),
+            lab.stage(&valid, &damaged),
+            lab.stage(&valid, &lab.content[..399_999]),
+            lab.stage_compressed(&valid, &packed(&lab.content)[..9_999]),
+            lab.stage_compressed(&valid, &lab.content),
         ];
         for rejected in rejected {
             let rejected = rejected.unwrap_err();

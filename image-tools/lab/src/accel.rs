@@ -56,15 +56,15 @@ impl Accel {
             }
             _ => {}
         }
-        let found = if kvm_works(lab_dir, interrupt)? { Accel::Kvm } else { Accel::Tcg };
-        fs::write(&note, found.name()).with_context(failed_to("write", &note))?;
-        if mode == AccelMode::Kvm && found != Accel::Kvm {
+        let detected = if kvm_works(lab_dir, interrupt)? { Accel::Kvm } else { Accel::Tcg };
+        fs::write(&note, detected.name()).with_context(failed_to("write", &note))?;
+        if mode == AccelMode::Kvm && detected != Accel::Kvm {
             return Err(LabError::refused(
                 "KVM (/dev/kvm) cannot run a VM on this host. Omit --accel kvm to use \
                  emulation",
             ));
         }
-        Ok(found)
+        Ok(detected)
     }
 
     pub fn name(self) -> &'static str {
@@ -85,7 +85,7 @@ fn kvm_works(lab_dir: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> 
     let files = lab_dir.probe_files()?;
     let started_at = Instant::now();
     let started = run(command(QEMU).args(arguments(&base, &files.console, &files.pid)));
-    let spoke = || fs::metadata(&files.console).is_ok_and(|about| about.len() > 0);
+    let spoke = || fs::metadata(&files.console).is_ok_and(|metadata| metadata.len() > 0);
     while started.is_ok()
         && !interrupt.received()
         && !spoke()

@@ -126,9 +126,9 @@ mod tests {
             let serve_one = |response: &&str| {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut bytes = [0; 1024];
-                let read = stream.read(&mut bytes).unwrap();
+                let count = stream.read(&mut bytes).unwrap();
                 stream.write_all(response.as_bytes()).unwrap();
-                String::from_utf8_lossy(&bytes[..read]).into_owned()
+                String::from_utf8_lossy(&bytes[..count]).into_owned()
             };
             responses.iter().map(serve_one).collect()
         });

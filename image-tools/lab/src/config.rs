@@ -136,21 +136,23 @@ fn has_old_key(line: &str) -> bool {
 /// # Errors
 /// See [`read`].
 pub fn parse(text: &str, location: &str) -> Result<Vec<Machine>, LabError> {
-    let wrong = |text: String| LabError::Config { place: location.into(), text };
-    let form = || wrong("define one machine per line, for example `m1: {type: master}`".into());
-    let documents = Yaml::load_from_str(text).map_err(|error| wrong(error.to_string()))?;
-    let machines = documents.first().and_then(Yaml::as_mapping).ok_or_else(form)?;
+    let config_error = |text: String| LabError::Config { place: location.into(), text };
+    let format_error =
+        || config_error("define one machine per line, for example `m1: {type: master}`".into());
+    let documents = Yaml::load_from_str(text).map_err(|error| config_error(error.to_string()))?;
+    let machines = documents.first().and_then(Yaml::as_mapping).ok_or_else(format_error)?;
     if machines.is_empty() {
-        return Err(form());
+        return Err(format_error());
     }
     let mut drafts = Vec::new();
     for (name, definition) in machines {
-        let name = scalar_text(name).ok_or_else(form)?;
+        let name = scalar_text(name).ok_or_else(format_error)?;
         drafts.extend(
-            Draft::read(&name, definition).map_err(|text| wrong(format!("{name}: {text}")))?,
+            Draft::read(&name, definition)
+                .map_err(|text| config_error(format!("{name}: {text}")))?,
         );
     }
-    with_addresses(drafts).map_err(wrong)
+    with_addresses(drafts).map_err(config_error)
 }
 
 /// A machine that may not have an address yet.
@@ -165,15 +167,15 @@ struct Fields<'y>(Option<&'y Mapping<'y>>);
 impl<'y> Fields<'y> {
     /// Returns a field's value unless it is missing or null.
     fn get(&self, key: &str) -> Option<&'y Yaml<'y>> {
-        let found = |(name, value): (&'y Yaml<'y>, &'y Yaml<'y>)| {
+        let value_of_key = |(name, value): (&'y Yaml<'y>, &'y Yaml<'y>)| {
             (name.as_str() == Some(key) && !value.is_null()).then_some(value)
         };
-        self.0?.iter().find_map(found)
+        self.0?.iter().find_map(value_of_key)
     }
 
-    fn wrong(&self, key: &str, form: &str) -> String {
+    fn wrong(&self, key: &str, hint: &str) -> String {
         let value = self.get(key).map_or_else(|| "empty".into(), shown);
-        format!("{key} is {value}; {form}")
+        format!("{key} is {value}; {hint}")
     }
 
     fn count(&self, key: &str, default: u32, min: u32, max: u32) -> Result<u32, String> {
@@ -198,8 +200,8 @@ impl<'y> Fields<'y> {
         let Some(value) = self.get("ip") else { return Ok(None) };
         let ip = value.as_str().and_then(|text| text.parse::<Ipv4Addr>().ok());
         let host = |ip: &Ipv4Addr| {
-            let outside = ip.is_unspecified() || ip.is_loopback() || ip.is_multicast();
-            !outside && !ip.is_broadcast() && (1..=254).contains(&ip.octets()[3])
+            let reserved = ip.is_unspecified() || ip.is_loopback() || ip.is_multicast();
+            !reserved && !ip.is_broadcast() && (1..=254).contains(&ip.octets()[3])
         };
         let ip = ip.filter(host);
         ip.map(Some).ok_or_else(|| self.wrong("ip", "use an IPv4 address, like 192.168.57.90"))
@@ -218,11 +220,11 @@ impl<'y> Fields<'y> {
 
     fn aliases(&self) -> Result<Vec<String>, String> {
         let Some(value) = self.get("aliases") else { return Ok(Vec::new()) };
-        let good = |name: &String| {
+        let is_valid = |name: &String| {
             let letter = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
             !name.is_empty() && name.chars().all(letter)
         };
-        let name = |alias: &Yaml<'_>| scalar_text(alias).filter(good);
+        let name = |alias: &Yaml<'_>| scalar_text(alias).filter(is_valid);
         let names = value.as_sequence().and_then(|list| list.iter().map(name).collect());
         names.ok_or_else(|| self.wrong("aliases", "use a list of hostnames, like [a.test]"))
     }
@@ -245,8 +247,8 @@ impl Draft {
         let memory_mib = fields.count("memory", MEMORY_MIB, MEMORY_MIB_MIN, MEMORY_MIB_MAX)?;
         let reserved_mib = fields.count("memory-reserved", 0, 0, MEMORY_MIB_MAX)?;
         if reserved_mib >= memory_mib {
-            let form = format!("it must be less than the {memory_mib} MiB of memory");
-            return Err(fields.wrong("memory-reserved", &form));
+            let hint = format!("it must be less than the {memory_mib} MiB of memory");
+            return Err(fields.wrong("memory-reserved", &hint));
         }
         let cpus = fields.count("cpus", CPUS, 1, CPUS_MAX)?;
         let aliases = fields.aliases()?;
@@ -264,9 +266,9 @@ impl Draft {
 }
 
 fn is_name(text: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let edges = !text.starts_with('-') && !text.ends_with('-');
-    (1..=63).contains(&text.len()) && edges && text.chars().all(good)
+    (1..=63).contains(&text.len()) && edges && text.chars().all(is_allowed)
 }
 
 /// Assigns missing addresses and checks that all addresses are unique and in one network.
@@ -286,12 +288,12 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
         ));
     }
     let network = networks.first().copied().unwrap_or(NETWORK);
-    let mut free =
+    let mut free_ips =
         FREE.map(|last| address_in(network, last)).filter(move |ip| !used_ips.contains(ip));
     let mut assign_address = |draft: Draft| -> Result<Machine, String> {
         let name = &draft.machine.name;
-        let none = || format!("no free address for {name}; set its ip");
-        let ip = draft.ip.or_else(|| free.next()).ok_or_else(none)?;
+        let exhausted_error = || format!("no free address for {name}; set its ip");
+        let ip = draft.ip.or_else(|| free_ips.next()).ok_or_else(exhausted_error)?;
         Ok(Machine { ip, ..draft.machine })
     };
     drafts.into_iter().map(&mut assign_address).collect()

@@ -40,8 +40,8 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
         )));
     }
     let is_selected = |name: &String| names.is_empty() || names.contains(name);
-    let (removed, stay): (Vec<_>, Vec<_>) = existing.iter().cloned().partition(is_selected);
-    if stay.is_empty() {
+    let (removed, remaining): (Vec<_>, Vec<_>) = existing.iter().cloned().partition(is_selected);
+    if remaining.is_empty() {
         remove_lab(lab_dir)?;
         return Ok(Destroyed { machines: removed, lab: true, leaderless: false });
     }
@@ -50,17 +50,18 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
     let leaderless =
         masters.peek().is_some() && masters.all(|master| removed.contains(&master.name));
     if !force {
-        check_quorum(&voters(&described, &stay), &existing, &removed)?;
+        check_quorum(&voters(&described, &remaining), &existing, &removed)?;
     }
-    removed.iter().try_for_each(|name| remove_machine(&lab_dir, name))?;
+    removed.iter().try_for_each(|name| remove_vm(&lab_dir, name))?;
     Ok(Destroyed { machines: removed, lab: false, leaderless })
 }
 
 /// Returns the voters' names from the first remaining machine that responds. If none does, for
 /// example after a host reboot, returns all machines of a voting type.
-fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
-    let mut staying = machines.iter().filter(|machine| stay.contains(&machine.name));
-    match staying.find_map(|machine| Api::of(machine.ip).masters()) {
+fn voters(machines: &[Machine], remaining: &[String]) -> Vec<String> {
+    let mut remaining_machines =
+        machines.iter().filter(|machine| remaining.contains(&machine.name));
+    match remaining_machines.find_map(|machine| Api::of(machine.ip).masters()) {
         Some(masters) => {
             let voters = masters.into_iter().filter(|master| master.standing == "voter");
             voters.map(|master| master.name).collect()
@@ -80,13 +81,13 @@ fn check_quorum(
     removed: &[String],
 ) -> Result<(), LabError> {
     let existing_voters: Vec<_> = voters.iter().filter(|name| existing.contains(name)).collect();
-    let left = existing_voters.iter().filter(|name| !removed.contains(name)).count();
+    let remaining = existing_voters.iter().filter(|name| !removed.contains(name)).count();
     let decide = |count: usize| count * 2 > voters.len();
-    if !decide(existing_voters.len()) || decide(left) {
+    if !decide(existing_voters.len()) || decide(remaining) {
         return Ok(());
     }
     Err(LabError::refused(format!(
-        "without {} the cluster has {left} of its {} masters and loses quorum permanently. \
+        "without {} the cluster has {remaining} of its {} masters and loses quorum permanently. \
          Omit the machine names to remove the whole lab, or use --force",
         removed.join(", "),
         voters.len()
@@ -110,18 +111,18 @@ pub fn halt(lab_dir: &LabDir, name: &str) -> Result<(), LabError> {
 ///
 /// # Errors
 /// The QEMU process does not exit, or the machine's files cannot be removed.
-pub fn remove_machine(lab_dir: &LabDir, name: &str) -> Result<(), LabError> {
+pub fn remove_vm(lab_dir: &LabDir, name: &str) -> Result<(), LabError> {
     halt(lab_dir, name)?;
-    lab_dir.remove_machine(name)
+    lab_dir.remove_vm(name)
 }
 
 /// Removes the lab.
 ///
 /// # Errors
-/// [`remove_machine`] fails, or the network cannot be removed.
+/// [`remove_vm`] fails, or the network cannot be removed.
 pub fn remove_lab(lab_dir: LabDir) -> Result<(), LabError> {
     for (name, _) in lab_dir.machines()? {
-        remove_machine(&lab_dir, &name)?;
+        remove_vm(&lab_dir, &name)?;
     }
     machine::stop(&lab_dir.probe_files()?)?;
     lab_dir.network().remove()?;

@@ -1,7 +1,7 @@
 //! VM disks: copy-on-write overlays on a shared base image.
 
 use super::error::LabError;
-use super::lab_dir::{LabDir, MachineFiles};
+use super::lab_dir::{LabDir, VmFiles};
 use super::machine::command;
 use bramble_disk::configure::release;
 use bramble_disk::error::{ErrorContext, failed_to};
@@ -49,8 +49,8 @@ pub fn base(lab_dir: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError>
 fn digest(image: &Path) -> Result<String, LabError> {
     const LETTERS: usize = 16;
     let path = image.canonicalize().with_context(failed_to("resolve", image))?;
-    let about = path.metadata().with_context(failed_to("read", image))?;
-    let times = (about.mtime(), about.mtime_nsec(), about.len(), about.ino());
+    let metadata = path.metadata().with_context(failed_to("read", image))?;
+    let times = (metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino());
     let digest = Sha256::digest(format!("{} {times:?}", path.display()));
     Ok(hex::encode(digest)[..LETTERS].to_string())
 }
@@ -65,7 +65,7 @@ pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
     let images =
         paths.filter(|path| path.extension().is_some_and(|extension| extension == "qcow2"));
     let modified_at = |path: &PathBuf| {
-        path.metadata().and_then(|about| about.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
+        path.metadata().and_then(|metadata| metadata.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
     };
     images.max_by_key(modified_at).ok_or_else(|| {
         LabError::refused(
@@ -79,7 +79,7 @@ pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
 ///
 /// # Errors
 /// `qemu-img` failed.
-pub fn make(base: &Path, files: &MachineFiles) -> Result<(), LabError> {
+pub fn make(base: &Path, files: &VmFiles) -> Result<(), LabError> {
     let temp_path = files.disk.with_extension("new");
     let mut create = command(QEMU_IMG);
     create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]).arg(base).arg(&temp_path);

@@ -75,9 +75,8 @@ impl Keys {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));
             let temp_path = path.with_extension("new");
-            let written =
-                fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
-            written.with_context(failed_to("write", &path))?;
+            let result = fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
+            result.with_context(failed_to("write", &path))?;
         }
         Ok(Keys { token, ..self })
     }
@@ -118,11 +117,11 @@ mod tests {
         let joined = created.join(&keys, Some("another".into())).unwrap();
         assert_eq!((joined.token.as_str(), joined.bootstrap_file), ("another", None));
         // Later calls do not run bramble, and a new token drops the bootstrap file.
-        let later =
+        let reload =
             |founded| Keys::load_or_create(&keys, Some(Path::new("/nothing")), founded).unwrap();
-        assert_eq!((later(true).token.as_str(), later(true).bootstrap_file), ("another", None));
+        assert_eq!((reload(true).token.as_str(), reload(true).bootstrap_file), ("another", None));
         assert_eq!(
-            (later(false).token.as_str(), later(false).bootstrap_file.as_deref()),
+            (reload(false).token.as_str(), reload(false).bootstrap_file.as_deref()),
             ("first", bootstrap)
         );
     }

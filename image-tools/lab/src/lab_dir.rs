@@ -49,7 +49,7 @@ pub struct LabDir {
 
 /// The files of one machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MachineFiles {
+pub struct VmFiles {
     pub top: PathBuf,
     pub description: PathBuf,
     pub disk: PathBuf,
@@ -58,11 +58,11 @@ pub struct MachineFiles {
     pub pid: PathBuf,
 }
 
-impl MachineFiles {
+impl VmFiles {
     /// Returns the files in a machine's own directory.
-    pub fn within(top: &Path) -> MachineFiles {
+    pub fn within(top: &Path) -> VmFiles {
         let path = |name: &str| top.join(name);
-        MachineFiles {
+        VmFiles {
             description: path("machine.json"),
             disk: path("disk.qcow2"),
             settings: path("settings.iso"),
@@ -167,8 +167,8 @@ impl LabDir {
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn probe_files(&self) -> Result<MachineFiles, LabError> {
-        let files = MachineFiles::within(&self.top.join(TRIAL));
+    pub fn probe_files(&self) -> Result<VmFiles, LabError> {
+        let files = VmFiles::within(&self.top.join(TRIAL));
         create_private_dir(&files.top)?;
         Ok(files)
     }
@@ -179,15 +179,15 @@ impl LabDir {
         Network::of(&id, self.description.network, self.description.host)
     }
 
-    pub fn files(&self, name: &str) -> MachineFiles {
-        MachineFiles::within(&self.top.join(MACHINES).join(name))
+    pub fn files(&self, name: &str) -> VmFiles {
+        VmFiles::within(&self.top.join(MACHINES).join(name))
     }
 
     /// Creates a machine's directory and saves its definition there.
     ///
     /// # Errors
     /// The directory or file cannot be written.
-    pub fn save_machine(&self, machine: &Machine) -> Result<MachineFiles, LabError> {
+    pub fn save_vm(&self, machine: &Machine) -> Result<VmFiles, LabError> {
         create_private_dir(&self.top.join(MACHINES))?;
         let files = self.files(&machine.name);
         create_private_dir(&files.top)?;
@@ -233,10 +233,10 @@ impl LabDir {
         self.lock(FlockArg::LockExclusive)
     }
 
-    fn lock(&self, how: FlockArg) -> Result<LabLock, LabError> {
+    fn lock(&self, mode: FlockArg) -> Result<LabLock, LabError> {
         let path = self.top.join(LOCK);
         let file = File::create(&path).with_context(failed_to("write", &path))?;
-        Flock::lock(file, how).map(LabLock).map_err(|(_, error)| match error {
+        Flock::lock(file, mode).map(LabLock).map_err(|(_, error)| match error {
             Errno::EWOULDBLOCK => LabError::refused(format!(
                 "another `bramble-image lab` command is running in {}. Wait for it to finish",
                 self.top.display()
@@ -249,7 +249,7 @@ impl LabDir {
     ///
     /// # Errors
     /// The files cannot be removed.
-    pub fn remove_machine(&self, name: &str) -> Result<(), LabError> {
+    pub fn remove_vm(&self, name: &str) -> Result<(), LabError> {
         remove(&self.files(name).top)
     }
 
@@ -293,10 +293,8 @@ fn remove(path: &Path) -> Result<(), LabError> {
 fn write_json(path: &Path, value: &impl Serialize) -> Result<(), LabError> {
     let temp_path = path.with_extension("new");
     let text = serde_json::to_vec(value).map_err(io::Error::from);
-    let written = text.and_then(|text| fs::write(&temp_path, text));
-    Ok(written
-        .and_then(|()| fs::rename(&temp_path, path))
-        .with_context(failed_to("write", path))?)
+    let result = text.and_then(|text| fs::write(&temp_path, text));
+    Ok(result.and_then(|()| fs::rename(&temp_path, path)).with_context(failed_to("write", path))?)
 }
 
 #[cfg(test)]
@@ -314,36 +312,37 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path().join("some/lab");
         assert!(LabDir::open(&top).unwrap().is_none());
-        let of = machines("m1: {ip: 10.1.2.1}\na1: {ip: 10.1.2.3}");
-        let (lab_dir, new) = LabDir::open_or_make(&top, &of).unwrap();
+        let configured = machines("m1: {ip: 10.1.2.1}\na1: {ip: 10.1.2.3}");
+        let (lab_dir, new) = LabDir::open_or_make(&top, &configured).unwrap();
         assert!(new && top.metadata().unwrap().mode() & 0o777 == 0o700);
         assert_eq!(lab_dir.description.host, Ipv4Addr::new(10, 1, 2, 2));
-        let files = lab_dir.save_machine(&of[1]).unwrap();
+        let files = lab_dir.save_vm(&configured[1]).unwrap();
         assert!(files.exist() && !lab_dir.files("m1").exist());
         fs::create_dir(lab_dir.files("half").top).unwrap();
         let saved = lab_dir.machines().unwrap();
-        assert_eq!(saved, [("a1".into(), Some(of[1].clone())), ("half".into(), None)]);
+        assert_eq!(saved, [("a1".into(), Some(configured[1].clone())), ("half".into(), None)]);
         let lock = lab_dir.try_lock().unwrap();
         assert!(lab_dir.try_lock().unwrap_err().to_string().contains("command is running"));
         drop(lock);
         // The same lab is reopened, unless the machines' addresses conflict with it.
-        let (again, new) = LabDir::open_or_make(&top, &of).unwrap();
-        assert!(!new && again.network().namespace == lab_dir.network().namespace);
+        let (reopened, new) = LabDir::open_or_make(&top, &configured).unwrap();
+        assert!(!new && reopened.network().namespace == lab_dir.network().namespace);
         let error_for =
             |text: &str| LabDir::open_or_make(&top, &machines(text)).unwrap_err().to_string();
         assert!(error_for("m1: {ip: 10.1.3.1}").contains("--dir"));
         assert!(error_for("m1: {ip: 10.1.2.2}").contains("this host's address"));
         fs::write(top.join("mine"), "").unwrap();
         lab_dir.images().unwrap();
-        lab_dir.remove_machine("a1").unwrap();
+        lab_dir.remove_vm("a1").unwrap();
         assert_eq!(lab_dir.machines().unwrap().len(), 1);
         lab_dir.remove().unwrap();
-        let left: Vec<_> = fs::read_dir(&top).unwrap().flatten().map(|e| e.file_name()).collect();
-        assert_eq!(left, ["mine"]);
-        let message = LabDir::open_or_make(&top, &of).unwrap_err().to_string();
+        let remaining: Vec<_> =
+            fs::read_dir(&top).unwrap().flatten().map(|e| e.file_name()).collect();
+        assert_eq!(remaining, ["mine"]);
+        let message = LabDir::open_or_make(&top, &configured).unwrap_err().to_string();
         assert!(message.contains("not empty"), "{message}");
         fs::remove_file(top.join("mine")).unwrap();
-        let (lab_dir, _) = LabDir::open_or_make(&top, &of).unwrap();
+        let (lab_dir, _) = LabDir::open_or_make(&top, &configured).unwrap();
         lab_dir.remove().unwrap();
         assert!(!top.exists());
     }

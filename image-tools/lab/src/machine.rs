@@ -6,7 +6,7 @@
 use super::accel::Accel;
 use super::config::Machine;
 use super::error::LabError;
-use super::lab_dir::{LabDir, MachineFiles};
+use super::lab_dir::{LabDir, VmFiles};
 use bramble_disk::tool::{run, tool};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -43,7 +43,7 @@ pub fn command(program: &str) -> Command {
 /// QEMU is not installed or fails to start. The error includes QEMU's output.
 pub fn start(
     machine: &Machine,
-    files: &MachineFiles,
+    files: &VmFiles,
     namespace: &str,
     plug: &str,
     accel: Accel,
@@ -56,7 +56,7 @@ pub fn start(
 
 /// Returns QEMU's arguments. The VM boots through its own boot loader, so that updates, reboots and
 /// trial slots behave as on real hardware.
-fn arguments(machine: &Machine, files: &MachineFiles, plug: &str, accel: Accel) -> Vec<String> {
+fn arguments(machine: &Machine, files: &VmFiles, plug: &str, accel: Accel) -> Vec<String> {
     let name = &machine.name;
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let (disk, cd, console) = (path(&files.disk), path(&files.settings), path(&files.console));
@@ -112,7 +112,7 @@ fn mac(machine: &Machine) -> String {
 }
 
 /// Returns the machine's UUID, which is derived from its path and so is stable across restarts.
-fn uuid(files: &MachineFiles) -> String {
+fn uuid(files: &VmFiles) -> String {
     let digest = hex::encode(Sha256::digest(files.pid.as_os_str().as_encoded_bytes()));
     let part = |from: usize, to: usize| &digest[from..to];
     format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(13, 16), part(17, 20), part(20, 32))
@@ -122,10 +122,10 @@ fn uuid(files: &MachineFiles) -> String {
 pub struct Process(Pid);
 
 /// Finds the process of the machine with these files.
-pub fn find(files: &MachineFiles) -> Option<Process> {
+pub fn find(files: &VmFiles) -> Option<Process> {
     let entries = fs::read_dir("/proc").ok()?;
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.map(|pid| Process(Pid::from_raw(pid))).find(|process| process.is_of(files))
+    pids.map(|pid| Process(Pid::from_raw(pid))).find(|process| process.is_running_with(files))
 }
 
 /// Returns the running machines, with the definitions that they were created from.
@@ -143,7 +143,7 @@ impl Process {
     }
 
     /// Returns whether the process is still running and was started with these files.
-    pub fn is_of(&self, files: &MachineFiles) -> bool {
+    pub fn is_running_with(&self, files: &VmFiles) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
         let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
         let pid_file = files.pid.as_os_str().as_encoded_bytes();
@@ -164,7 +164,7 @@ impl Process {
 ///
 /// # Errors
 /// A process belongs to another user or does not exit.
-pub fn stop(files: &MachineFiles) -> Result<(), LabError> {
+pub fn stop(files: &VmFiles) -> Result<(), LabError> {
     let started_at = Instant::now();
     // Loop because QEMU forks while it daemonizes.
     while let Some(process) = find(files) {
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn qemu_arguments_match_the_config() {
-        let files = MachineFiles::within(Path::new("/labs/a,b/machines/p1"));
+        let files = VmFiles::within(Path::new("/labs/a,b/machines/p1"));
         let p1 = machine("p1: {ip: 10.0.17.9, memory: 512, cpus: 3, type: agent-public}");
         let args = arguments(&p1, &files, "tap9", Accel::Tcg);
         let after = |name: &str| -> Vec<&str> {
@@ -217,7 +217,7 @@ mod tests {
         assert!(args.contains(&"-daemonize".to_string()));
         let uuid = after("-uuid")[0];
         assert_eq!(uuid.split('-').map(str::len).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
-        assert_ne!(uuid, super::uuid(&MachineFiles::within(Path::new("/labs/other"))));
+        assert_ne!(uuid, super::uuid(&VmFiles::within(Path::new("/labs/other"))));
         let args = arguments(&p1, &files, "tap9", Accel::Kvm);
         assert!(args.contains(&"kvm".to_string()) && args.contains(&"host".to_string()));
     }
@@ -225,26 +225,26 @@ mod tests {
     #[test]
     fn stop_kills_only_the_matching_vm() {
         let dir = tempfile::tempdir().unwrap();
-        let (files, others) =
-            (MachineFiles::within(dir.path()), MachineFiles::within(&dir.path().join("b")));
+        let (files, other_files) =
+            (VmFiles::within(dir.path()), VmFiles::within(&dir.path().join("b")));
         assert!(find(&files).is_none());
-        let sleeper = |files: &MachineFiles| {
+        let sleeper = |files: &VmFiles| {
             let mut shell = Command::new("sh");
             shell.args(["-c", "read line", "qemu", PID_FILE]).arg(&files.pid);
             shell.stdin(Stdio::piped()).spawn().unwrap()
         };
-        let (mut ours, mut other) = (sleeper(&files), sleeper(&others));
+        let (mut target, mut other) = (sleeper(&files), sleeper(&other_files));
         // Between fork and exec, the child still has this process's command line.
-        while find(&files).is_none() || find(&others).is_none() {
+        while find(&files).is_none() || find(&other_files).is_none() {
             sleep(POLL_INTERVAL);
         }
         assert!(find(&files).unwrap().memory() > 0);
-        let reaper = std::thread::spawn(move || ours.wait().unwrap());
+        let reaper = std::thread::spawn(move || target.wait().unwrap());
         stop(&files).unwrap();
         assert!(!reaper.join().unwrap().success());
-        assert!(find(&files).is_none() && find(&others).is_some());
+        assert!(find(&files).is_none() && find(&other_files).is_some());
         drop(other.stdin.take());
         assert!(other.wait().is_ok());
-        stop(&others).unwrap();
+        stop(&other_files).unwrap();
     }
 }

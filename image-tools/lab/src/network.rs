@@ -54,8 +54,8 @@ impl Network {
         if !self.namespace_exists() {
             ip(&["netns", "add", &self.namespace])?;
         }
-        let inside = ["-n", &self.namespace];
-        let within = |args: &[&str]| ip(&[&inside[..], args].concat());
+        let netns_args = ["-n", &self.namespace];
+        let within = |args: &[&str]| ip(&[&netns_args[..], args].concat());
         if within(&["link", "show", BRIDGE]).is_err() {
             // Disable the forwarding delay and snooping, so that multicast discovery works as soon
             // as a machine starts.
@@ -97,18 +97,18 @@ impl Network {
     ///
     /// # Errors
     /// The `ip` command failed.
-    pub fn create_tap(&self, ip_of_machine: Ipv4Addr) -> Result<String, LabError> {
-        self.remove_tap(ip_of_machine);
-        let name = tap_name(ip_of_machine);
-        let inside = ["-n", &self.namespace];
-        ip(&[&inside[..], &["tuntap", "add", &name, "mode", "tap"]].concat())?;
-        ip(&[&inside[..], &["link", "set", &name, "master", BRIDGE, "up"]].concat())?;
+    pub fn create_tap(&self, machine_ip: Ipv4Addr) -> Result<String, LabError> {
+        self.remove_tap(machine_ip);
+        let name = tap_name(machine_ip);
+        let netns_args = ["-n", &self.namespace];
+        ip(&[&netns_args[..], &["tuntap", "add", &name, "mode", "tap"]].concat())?;
+        ip(&[&netns_args[..], &["link", "set", &name, "master", BRIDGE, "up"]].concat())?;
         Ok(name)
     }
 
     /// Removes a machine's TAP device, if it exists.
-    pub fn remove_tap(&self, ip_of_machine: Ipv4Addr) {
-        let name = tap_name(ip_of_machine);
+    pub fn remove_tap(&self, machine_ip: Ipv4Addr) {
+        let name = tap_name(machine_ip);
         let _ = ip(&["-n", &self.namespace, "link", "del", &name]);
     }
 
@@ -133,8 +133,8 @@ impl Network {
 }
 
 /// Returns a TAP device name that fits the 15-character limit for interface names.
-fn tap_name(ip_of_machine: Ipv4Addr) -> String {
-    format!("tap{}", ip_of_machine.octets()[3])
+fn tap_name(machine_ip: Ipv4Addr) -> String {
+    format!("tap{}", machine_ip.octets()[3])
 }
 
 fn ip(args: &[&str]) -> Result<Vec<u8>, LabError> {
@@ -149,9 +149,10 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
 
 /// Returns the address for the host, which is the first address not assigned to a machine.
 pub fn host_address(network: Ipv4Addr, used_ips: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
-    let mut free =
+    let mut free_ips =
         (1..=254).map(|last| address_in(network, last)).filter(|ip| !used_ips.contains(ip));
-    free.next()
+    free_ips
+        .next()
         .ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }
 

@@ -5,8 +5,8 @@ use super::error::LabError;
 use std::path::Path;
 
 /// Prints which machines are already running, and whether their definitions have changed.
-pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
-    for configured in chosen {
+pub fn print_running(selected: &[Machine], running: &[Machine], config: &Path) {
+    for configured in selected {
         let Some(actual) = running.iter().find(|actual| actual.name == configured.name) else {
             continue;
         };
@@ -33,8 +33,8 @@ pub fn with_running_settings(machines: Vec<Machine>, running: &[Machine]) -> Vec
 ///
 /// # Errors
 /// An address is in use.
-pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabError> {
-    for machine in rest {
+pub fn check_addresses(to_start: &[Machine], running: &[Machine]) -> Result<(), LabError> {
+    for machine in to_start {
         if let Some(other) = running.iter().find(|other| other.ip == machine.ip) {
             return Err(LabError::refused(format!(
                 "{} has address {}, which is in use by {}. Run `lab destroy {}` to free it",
@@ -74,8 +74,8 @@ mod tests {
         let all = config::parse("m1: {}\na1: {}\np1: {}", "f").unwrap();
         let choose = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-            let chosen = super::choose(&all, &names, Path::new("f.yaml"));
-            chosen.map(|machines| {
+            let selected = super::choose(&all, &names, Path::new("f.yaml"));
+            selected.map(|machines| {
                 machines.into_iter().map(|machine| machine.name).collect::<Vec<_>>()
             })
         };

@@ -6,7 +6,7 @@ use super::error::LabError;
 use super::keys::Keys;
 use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_image_format::config::quoted;
-use bramble_image_format::layout::{CONFIG_FILE, FOUNDING_FILE};
+use bramble_image_format::layout::{BOOTSTRAP_FILE, CONFIG_FILE};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -45,8 +45,8 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
         "open-api = true".into(),
     ];
     if machine.reserved_mib > 0 && machine.kind.runs_apps() {
-        let offered = machine.memory_mib - machine.reserved_mib;
-        lines.push(format!("resources = \"mem:{offered}\""));
+        let offered_mib = machine.memory_mib - machine.reserved_mib;
+        lines.push(format!("resources = \"mem:{offered_mib}\""));
     }
     lines.join("\n") + "\n"
 }
@@ -59,9 +59,9 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
     let text = toml(machine, keys);
     let mut files = vec![(CONFIG_FILE, text.as_bytes())];
     if let Some(bootstrap) = keys.bootstrap_file.as_deref().filter(|_| machine.kind.is_voter()) {
-        files.push((FOUNDING_FILE, bootstrap));
+        files.push((BOOTSTRAP_FILE, bootstrap));
     }
-    let written = || {
+    let write_archive = || {
         // Write a new file and rename it, because a running machine may have the old file in its
         // drive.
         let temp_path = path.with_extension("new");
@@ -71,7 +71,7 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
         file.write_all(&archive(&files)?)?;
         fs::rename(&temp_path, path)
     };
-    Ok(written().with_context(failed_to("write", path))?)
+    Ok(write_archive().with_context(failed_to("write", path))?)
 }
 
 /// Builds a tar archive, padded to a whole number of CD sectors.
@@ -117,13 +117,13 @@ mod tests {
              [a.test, b.test]}",
         );
         let text = toml(&p1, &keys());
-        let want = "hostname = \"p1\"\ncluster = \"lab\"\ntoken = \"BRAMBLE-1-ab-cd\"\n\
+        let expected = "hostname = \"p1\"\ncluster = \"lab\"\ntoken = \"BRAMBLE-1-ab-cd\"\n\
                     role = \"agent\"\n\
                     attributes = { type = \"agent-public\", aliases = \"a.test,b.test\" }\n\n\
                     [network]\naddress = \"10.0.0.9/24\"\n\n\
                     [ssh]\nkeys = [\"ssh-ed25519 AAAA lab\"]\n\n\
                     [bramble]\nopen-api = true\nresources = \"mem:384\"\n";
-        assert_eq!(text, want);
+        assert_eq!(text, expected);
         let (config, complaints) = NodeConfig::parse(&text);
         assert!(complaints.is_empty(), "{complaints:?}");
         assert_eq!((config.role, config.attributes.len()), (Role::Agent, 2));
@@ -138,8 +138,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let keys = keys();
         for (text, names) in [
-            ("m1: {type: master}", &[CONFIG_FILE, FOUNDING_FILE][..]),
-            ("f1:", &[CONFIG_FILE, FOUNDING_FILE]),
+            ("m1: {type: master}", &[CONFIG_FILE, BOOTSTRAP_FILE][..]),
+            ("f1:", &[CONFIG_FILE, BOOTSTRAP_FILE]),
             ("a1: {type: agent-private}", &[CONFIG_FILE]),
         ] {
             let path = dir.path().join("cd.iso");
@@ -149,15 +149,15 @@ mod tests {
             assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
             assert!(bytes.len().is_multiple_of(SECTOR) && &bytes[257..262] == b"ustar");
             let mut archive = tar::Archive::new(&bytes[..]);
-            let mut found = Vec::new();
+            let mut paths = Vec::new();
             for entry in archive.entries().unwrap() {
                 let mut entry = entry.unwrap();
                 let mut content = Vec::new();
                 entry.read_to_end(&mut content).unwrap();
-                found.push(entry.path().unwrap().display().to_string());
-                assert!(found.len() == 1 || Some(content) == keys.bootstrap_file);
+                paths.push(entry.path().unwrap().display().to_string());
+                assert!(paths.len() == 1 || Some(content) == keys.bootstrap_file);
             }
-            assert_eq!(found, names);
+            assert_eq!(paths, names);
         }
     }
 }

@@ -53,8 +53,9 @@ pub fn public_key(keys: &Path) -> Result<String, DiskError> {
 }
 
 /// Returns the ssh arguments for a machine. The caller may append a remote command.
-fn arguments(keys: &Path, machine: &Machine, more: &[&str]) -> Vec<String> {
-    let options = OPTIONS.iter().chain(more).flat_map(|option| ["-o".into(), option.to_string()]);
+fn arguments(keys: &Path, machine: &Machine, extra_options: &[&str]) -> Vec<String> {
+    let options =
+        OPTIONS.iter().chain(extra_options).flat_map(|option| ["-o".into(), option.to_string()]);
     let key = ["-i".to_string(), keys.join(KEY_FILE).display().to_string()];
     options.chain(key).chain([format!("root@{}", machine.ip)]).collect()
 }
@@ -70,9 +71,9 @@ pub fn log_in(directory: &Path, name: &str, args: &[String]) -> Result<(), LabEr
     let machine = running.iter().find(|machine| machine.name == name);
     let (Some(lab_dir), Some(machine)) = (lab_dir, machine) else {
         let names: Vec<_> = running.iter().map(|machine| machine.name.as_str()).collect();
-        let others = if names.is_empty() { "none".into() } else { names.join(", ") };
+        let available = if names.is_empty() { "none".into() } else { names.join(", ") };
         let text = format!(
-            "{name} is not running in {} (running: {others}). Start it with `lab up`",
+            "{name} is not running in {} (running: {available}). Start it with `lab up`",
             directory.display()
         );
         return Err(LabError::refused(text));

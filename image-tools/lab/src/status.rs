@@ -73,9 +73,9 @@ pub fn collect(
         let saved = existing.get(&machine.name).cloned().flatten();
         all.push((machine.name.clone(), Some(saved.unwrap_or_else(|| machine.clone()))));
     }
-    let others =
+    let unconfigured =
         existing.iter().filter(|(name, _)| described.iter().all(|defined| defined.name != **name));
-    all.extend(others.map(|(name, machine)| (name.clone(), machine.clone())));
+    all.extend(unconfigured.map(|(name, machine)| (name.clone(), machine.clone())));
     if let Some(name) =
         names.iter().find(|name| all.iter().all(|(candidate, _)| candidate != *name))
     {
@@ -166,13 +166,13 @@ mod tests {
         let rows = collect(&top, &all, &[]).unwrap();
         assert!(rows.iter().all(|row| row.state == State::NotCreated) && rows.len() == 3);
         let (lab_dir, _) = LabDir::open_or_make(&top, &all).unwrap();
-        fs::write(lab_dir.save_machine(&all[0]).unwrap().disk, "").unwrap();
-        lab_dir.save_machine(&all[1]).unwrap();
+        fs::write(lab_dir.save_vm(&all[0]).unwrap().disk, "").unwrap();
+        lab_dir.save_vm(&all[1]).unwrap();
         // A machine that is no longer in the file is still shown.
         let rows = collect(&top, &all[1..], &[]).unwrap();
         let states: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.state)).collect();
-        let want = [("a1", State::Half), ("a2", State::NotCreated), ("m1", State::Stopped)];
-        assert_eq!(states, want);
+        let expected = [("a1", State::Half), ("a2", State::NotCreated), ("m1", State::Stopped)];
+        assert_eq!(states, expected);
         let text = table(&rows);
         let line = "m1    192.168.57.200  master         stopped      -    -";
         assert!(text.starts_with("NAME  ADDRESS") && text.contains(line), "{text}");

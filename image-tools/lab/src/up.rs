@@ -50,9 +50,10 @@ struct RunChanges {
 
 impl RunChanges {
     /// Returns whether this run created the lab and all of its machines.
-    fn is_all_of(&self, lab_dir: &LabDir) -> Result<bool, LabError> {
-        let ours = |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
-        Ok(self.lab && lab_dir.machines()?.iter().all(|(name, _)| ours(name)))
+    fn created_entire_lab(&self, lab_dir: &LabDir) -> Result<bool, LabError> {
+        let is_included =
+            |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
+        Ok(self.lab && lab_dir.machines()?.iter().all(|(name, _)| is_included(name)))
     }
 }
 
@@ -68,19 +69,19 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
         ));
     }
     let all = config::read(&options.config)?;
-    let chosen = choose(&all, &options.names, &options.config)?;
+    let selected = choose(&all, &options.names, &options.config)?;
     check(&[QEMU, QEMU_IMG, IP, SSH, KEYGEN])?;
     let interrupt = Interrupt::listen()?;
     let (lab_dir, lab) = LabDir::open_or_make(&options.directory, &all)?;
     let lock = lab_dir.try_lock()?;
     let running = machine::running(&lab_dir)?;
-    print_running(&chosen, &running, &options.config);
-    let [all, chosen] = [all, chosen].map(|machines| with_running_settings(machines, &running));
-    let rest: Vec<_> =
-        chosen.iter().filter(|machine| !running.contains(machine)).cloned().collect();
-    check_addresses(&rest, &running)?;
+    print_running(&selected, &running, &options.config);
+    let [all, selected] = [all, selected].map(|machines| with_running_settings(machines, &running));
+    let to_start: Vec<_> =
+        selected.iter().filter(|machine| !running.contains(machine)).cloned().collect();
+    check_addresses(&to_start, &running)?;
     let mut changes = RunChanges { lab, ..RunChanges::default() };
-    let started = start(options, &lab_dir, &rest, &mut changes, &interrupt);
+    let started = start(options, &lab_dir, &to_start, &mut changes, &interrupt);
     if let Err(error) = started {
         return Err(roll_back(lab_dir, &lock, &changes, error));
     }
@@ -89,11 +90,11 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
     if options.timeout.is_zero() {
         return Ok(());
     }
-    let waiting = Waiting { all: &all, started: &chosen, lab_dir: &lab_dir };
+    let waiting = Waiting { all: &all, started: &selected, lab_dir: &lab_dir };
     match wait(&waiting, options.timeout, &interrupt) {
         Err(LabError::Interrupted) => {
             let lock = lab_dir.wait_for_lock()?;
-            if !changes.is_all_of(&lab_dir)? {
+            if !changes.created_entire_lab(&lab_dir)? {
                 println!(
                     "The started machines keep running because other nodes may depend on \
                      them. List them with `lab status` and remove them with `lab destroy \
@@ -110,14 +111,14 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
 fn start(
     options: &UpOptions,
     lab_dir: &LabDir,
-    rest: &[Machine],
+    to_start: &[Machine],
     changes: &mut RunChanges,
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
-    if rest.is_empty() {
+    if to_start.is_empty() {
         return Ok(());
     }
-    let progress = Progress::steps(rest.len() as u64 + 3);
+    let progress = Progress::steps(to_start.len() as u64 + 3);
     progress.step("keys");
     let disk = |name: &str| lab_dir.files(name).disk.exists();
     let votes =
@@ -126,7 +127,7 @@ fn start(
     let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref(), founded)?;
     interrupt.check()?;
     progress.step("image");
-    let (old, new): (Vec<_>, Vec<_>) = rest.iter().partition(|machine| disk(&machine.name));
+    let (old, new): (Vec<_>, Vec<_>) = to_start.iter().partition(|machine| disk(&machine.name));
     let base = match new.is_empty() {
         true => None,
         false => Some(disks::base(lab_dir, options.image.as_deref())?),
@@ -182,7 +183,7 @@ fn start_one(
     base: Option<&Path>,
     (network, accel): (&Network, Accel),
 ) -> Result<(), LabError> {
-    let files = lab_dir.save_machine(machine)?;
+    let files = lab_dir.save_vm(machine)?;
     settings::write(machine, keys, &files.settings)?;
     if let (Some(base), false) = (base, files.disk.exists()) {
         disks::make(base, &files)?;
@@ -194,12 +195,12 @@ fn start_one(
 /// Rolls back this run's changes and returns the error that caused the rollback.
 fn roll_back(lab_dir: LabDir, _alone: &LabLock, changes: &RunChanges, why: LabError) -> LabError {
     let undo = || {
-        if changes.is_all_of(&lab_dir)? {
+        if changes.created_entire_lab(&lab_dir)? {
             return destroy::remove_lab(lab_dir);
         }
         for (machine, created) in &changes.machines {
             match created {
-                true => destroy::remove_machine(&lab_dir, &machine.name)?,
+                true => destroy::remove_vm(&lab_dir, &machine.name)?,
                 false => destroy::halt(&lab_dir, &machine.name)?,
             }
         }

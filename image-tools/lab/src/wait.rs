@@ -4,7 +4,7 @@ use super::api::Api;
 use super::config::Machine;
 use super::error::LabError;
 use super::interrupt::Interrupt;
-use super::lab_dir::{LabDir, MachineFiles};
+use super::lab_dir::{LabDir, VmFiles};
 use super::{machine, roles};
 use bramble_disk::progress::Progress;
 use std::fs;
@@ -35,8 +35,9 @@ pub fn wait(
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
     let started_at = Instant::now();
-    let runs = |machine: &Machine| machine::find(&waiting.lab_dir.files(&machine.name)).is_some();
-    if !waiting.all.iter().any(|machine| machine.kind.is_voter() && runs(machine)) {
+    let is_running =
+        |machine: &Machine| machine::find(&waiting.lab_dir.files(&machine.name)).is_some();
+    if !waiting.all.iter().any(|machine| machine.kind.is_voter() && is_running(machine)) {
         let voters = waiting
             .all
             .iter()
@@ -47,12 +48,12 @@ pub fn wait(
         return Ok(());
     }
     let progress = Progress::steps(waiting.started.len() as u64);
-    let mut left: Vec<_> = waiting.started.iter().collect();
-    while !left.is_empty() {
+    let mut pending: Vec<_> = waiting.started.iter().collect();
+    while !pending.is_empty() {
         interrupt.check()?;
-        let names: Vec<_> = left.iter().map(|machine| machine.name.as_str()).collect();
+        let names: Vec<_> = pending.iter().map(|machine| machine.name.as_str()).collect();
         progress.set_message(format!("waiting for {}", names.join(", ")));
-        for machine in std::mem::take(&mut left) {
+        for machine in std::mem::take(&mut pending) {
             if has_joined(machine) {
                 let seconds = started_at.elapsed().as_secs_f32();
                 progress.advance(1);
@@ -60,22 +61,23 @@ pub fn wait(
                     "{}: ready at {} ({seconds:.1} s)",
                     machine.name, machine.ip
                 ));
-            } else if !runs(machine) {
+            } else if !is_running(machine) {
                 let files = waiting.lab_dir.files(&machine.name);
                 return Err(unresponsive_error(
                     &format!("{} exited unexpectedly", machine.name),
                     &files,
                 ));
             } else {
-                left.push(machine);
+                pending.push(machine);
             }
         }
-        if let Some(machine) = left.first().filter(|_| started_at.elapsed() > timeout) {
+        if let Some(machine) = pending.first().filter(|_| started_at.elapsed() > timeout) {
             let files = waiting.lab_dir.files(&machine.name);
-            let what = format!("{} did not respond within {} s", machine.name, timeout.as_secs());
-            return Err(unresponsive_error(&what, &files));
+            let message =
+                format!("{} did not respond within {} s", machine.name, timeout.as_secs());
+            return Err(unresponsive_error(&message, &files));
         }
-        if !left.is_empty() {
+        if !pending.is_empty() {
             sleep(POLL_INTERVAL);
         }
     }
@@ -98,13 +100,13 @@ fn has_joined(machine: &Machine) -> bool {
     connected || !machine.kind.runs_apps()
 }
 
-fn unresponsive_error(what: &str, files: &MachineFiles) -> LabError {
+fn unresponsive_error(message: &str, files: &VmFiles) -> LabError {
     let text = fs::read(&files.console).unwrap_or_default();
     let text = String::from_utf8_lossy(&text).replace('\r', "");
     let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let last = lines[lines.len().saturating_sub(LINES)..].join("\n  ");
     LabError::Unresponsive(format!(
-        "{what}. Last console output ({}):\n  {last}",
+        "{message}. Last console output ({}):\n  {last}",
         files.console.display()
     ))
 }

@@ -88,8 +88,8 @@ impl Naming {
     /// Converts a file name to an image name: `My App.tar.gz` becomes `my-app`.
     pub fn from_file_name(name: &str) -> Option<String> {
         let stem = name.split('.').next().unwrap_or_default().to_lowercase();
-        let good = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-        let stem: String = stem.chars().map(good).collect();
+        let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+        let stem: String = stem.chars().map(sanitize).collect();
         Some(stem.trim_matches('-').to_string()).filter(|stem| !stem.is_empty())
     }
 }
@@ -108,18 +108,18 @@ pub fn load_archive(
 ) -> Result<Vec<Image>, ArchiveError> {
     let archive = Archive::read(Session::begin(store)?, reader)?;
     let host = Platform::host();
-    let found = match (archive.has("manifest.json"), archive.has("index.json")) {
+    let archive_images = match (archive.has("manifest.json"), archive.has("index.json")) {
         (true, true) => find_in_both_formats(&archive, &host)?,
         (true, false) => docker_save::find(&archive)?,
         (false, true) => layout::find(&archive, &host, naming.file.as_deref())?,
         (false, false) => return Err(ArchiveError::NotAnImageArchive),
     };
-    if found.is_empty() {
+    if archive_images.is_empty() {
         return Err(ArchiveError::Empty);
     }
-    let found = apply_naming(found, naming, progress)?;
+    let archive_images = apply_naming(archive_images, naming, progress)?;
     let mut images = Vec::new();
-    for image in &found {
+    for image in &archive_images {
         images.extend(archive.install(image, &host, progress)?);
     }
     archive.session.commit(&images)?;
@@ -134,7 +134,7 @@ fn find_in_both_formats(
 ) -> Result<Vec<ArchiveImage>, ArchiveError> {
     // If the OCI layout is incomplete, fall back to `manifest.json`, as read by `docker load`.
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
-    let mut found = Vec::new();
+    let mut images = Vec::new();
     for mut image in docker_save::find(archive)? {
         let (better, unique): (Vec<ImageReference>, Vec<ImageReference>) = image
             .names
@@ -143,36 +143,36 @@ fn find_in_both_formats(
             .partition(|name| by_platform.iter().any(|other| other.names.contains(name)));
         if better.is_empty() || !unique.is_empty() {
             image.names = unique;
-            found.push(image);
+            images.push(image);
         }
     }
-    found.extend(by_platform.into_iter().filter(|image| !image.names.is_empty()));
-    Ok(found)
+    images.extend(by_platform.into_iter().filter(|image| !image.names.is_empty()));
+    Ok(images)
 }
 
 /// Skips unnamed images, or applies the user-supplied name to one of them.
 fn apply_naming(
-    mut found: Vec<ArchiveImage>,
+    mut images: Vec<ArchiveImage>,
     naming: &Naming,
     progress: &mut dyn FnMut(String),
 ) -> Result<Vec<ArchiveImage>, ArchiveError> {
-    let unnamed = found.iter().filter(|image| image.names.is_empty()).count();
+    let unnamed = images.iter().filter(|image| image.names.is_empty()).count();
     if let Some(name) = &naming.name {
-        let only = found.len() == 1;
-        match found.iter_mut().find(|image| image.names.is_empty() || only) {
+        let is_single = images.len() == 1;
+        match images.iter_mut().find(|image| image.names.is_empty() || is_single) {
             Some(image) if unnamed <= 1 => image.names.push(name.clone()),
             _ => return Err(ArchiveError::AmbiguousName(unnamed)),
         }
-        return Ok(found);
+        return Ok(images);
     }
-    found.retain(|image| !image.names.is_empty());
-    if found.is_empty() {
+    images.retain(|image| !image.names.is_empty());
+    if images.is_empty() {
         return Err(ArchiveError::Unnamed);
     }
     if unnamed > 0 {
         progress(format!("warning: skipping {unnamed} unnamed images"));
     }
-    Ok(found)
+    Ok(images)
 }
 
 /// Reads a whole archive to check that it is complete and lists images. Does not verify the images.
@@ -181,15 +181,15 @@ fn apply_naming(
 /// The archive is truncated or contains no images.
 pub fn check_archive(reader: impl Read + Send + 'static) -> Result<(), ArchiveError> {
     let mut tar = TarStream::new(decompressed_any(reader).map_err(ArchiveError::Decompress)?);
-    let mut lists = false;
+    let mut has_image_list = false;
     while let Some(entry) = tar.next_entry()? {
         let name = member_name(&entry.path, &entry)?;
         if entry.kind == EntryKind::File && (name == "manifest.json" || name == "index.json") {
             let list = serde_json::from_reader((&mut tar).take(DOCUMENT_BYTES_MAX));
-            lists |= list.is_ok_and(|list| lists_images(&list));
+            has_image_list |= list.is_ok_and(|list| lists_images(&list));
         }
     }
-    if lists { Ok(()) } else { Err(ArchiveError::NotAnImageArchive) }
+    if has_image_list { Ok(()) } else { Err(ArchiveError::NotAnImageArchive) }
 }
 
 /// Whether a `manifest.json` or `index.json` lists at least one image.
@@ -283,8 +283,9 @@ impl Archive {
     }
 
     /// Finds a member, following links between members.
-    pub(super) fn file(&self, path: &str, what: &str) -> Result<&Staged, ArchiveError> {
-        let missing = || ArchiveError::Missing { what: what.to_owned(), path: path.to_owned() };
+    pub(super) fn file(&self, path: &str, description: &str) -> Result<&Staged, ArchiveError> {
+        let missing =
+            || ArchiveError::Missing { what: description.to_owned(), path: path.to_owned() };
         let names = clean(path.as_bytes()).ok_or_else(missing)?;
         let mut name = join(&names).to_string_lossy().into_owned();
         for _ in 0..LINKS_MAX {
@@ -302,11 +303,11 @@ impl Archive {
         &self,
         digest: &Digest,
         size: Option<u64>,
-        what: &str,
+        description: &str,
     ) -> Result<&Staged, ArchiveError> {
         let path = blob_path(digest);
-        let staged = self.file(&path, what)?;
-        staged.check(&format!("{what} {path}"), digest, size)?;
+        let staged = self.file(&path, description)?;
+        staged.check(&format!("{description} {path}"), digest, size)?;
         Ok(staged)
     }
 
@@ -330,23 +331,23 @@ impl Archive {
 
     fn install(
         &self,
-        found: &ArchiveImage,
+        archive_image: &ArchiveImage,
         host: &Platform,
         progress: &mut dyn FnMut(String),
     ) -> Result<Vec<Image>, ArchiveError> {
-        let label = found.names.first().ok_or(ArchiveError::Unnamed)?.to_string();
+        let label = archive_image.names.first().ok_or(ArchiveError::Unnamed)?.to_string();
         let in_config = |source| ArchiveError::Document { path: label.clone(), source };
-        let bytes = self.document(&found.config, &label)?;
+        let bytes = self.document(&archive_image.config, &label)?;
         let config = ConfigFile::parse(&bytes).map_err(in_config)?;
-        config.check_layers(found.layers.len()).map_err(in_config)?;
+        config.check_layers(archive_image.layers.len()).map_err(in_config)?;
         let platform = config.platform(host);
         if host.rank(&platform).is_none() {
             progress(format!("warning: {label} is for {platform}, but this node is {host}"));
         }
         let mut layers = Vec::new();
-        let count = found.layers.len();
+        let count = archive_image.layers.len();
         for (number, (diff_id, staged)) in
-            config.rootfs.diff_ids.iter().zip(&found.layers).enumerate()
+            config.rootfs.diff_ids.iter().zip(&archive_image.layers).enumerate()
         {
             let step = format!("{label}: layer {} of {count}", number + 1);
             let unpacked_bytes = self.install_layer(diff_id, staged, &step, progress)?;
@@ -354,21 +355,21 @@ impl Archive {
             let (diff_id, blob) = (diff_id.clone(), staged.digest.clone());
             layers.push(Layer { diff_id, blob, unpacked_bytes });
         }
-        for staged in found.documents.iter().chain([&found.config]) {
+        for staged in archive_image.documents.iter().chain([&archive_image.config]) {
             self.session.publish_blob(staged)?;
         }
         let image = |name: &ImageReference| Image {
             reference: name.to_string(),
-            digest: found.digest.clone(),
-            index_digest: found.index_digest.clone(),
-            config_digest: found.config.digest.clone(),
+            digest: archive_image.digest.clone(),
+            index_digest: archive_image.index_digest.clone(),
+            config_digest: archive_image.config.digest.clone(),
             platform: platform.to_string(),
             size_bytes: layers.iter().map(|layer| layer.unpacked_bytes).sum(),
             layers: layers.clone(),
             config: config.config.clone(),
             created_unix_s: now_unix_s(),
         };
-        Ok(found.names.iter().map(image).collect())
+        Ok(archive_image.names.iter().map(image).collect())
     }
 
     fn install_layer(

@@ -53,7 +53,9 @@ impl Budget {
     /// Deducts bytes from the budget. Call this before writing them.
     pub(crate) fn take(&self, bytes: u64) -> Result<(), BudgetError> {
         self.remaining
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                remaining.checked_sub(bytes)
+            })
             .map(drop)
             .map_err(|_| BudgetError { limit_bytes: self.limit, dir: self.dir.clone() })
     }

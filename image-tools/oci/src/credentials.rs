@@ -86,9 +86,9 @@ pub(crate) fn find(
     hosts: &[&str],
 ) -> Result<RegistryAuth, CredentialsError> {
     if let Some(login) = login {
-        let found = entry(&login.name, &login.docker_config, hosts)?;
-        if found != RegistryAuth::Anonymous {
-            return Ok(found);
+        let auth = entry(&login.name, &login.docker_config, hosts)?;
+        if auth != RegistryAuth::Anonymous {
+            return Ok(auth);
         }
     }
     let Some(path) = path else { return Ok(RegistryAuth::Anonymous) };
@@ -126,10 +126,10 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
         tracing::warn!(registry = %key, "ignoring registry credentials: credential stores are not supported");
         return Ok(RegistryAuth::Anonymous);
     }
-    let bad = || CredentialsError::Auth { from: from(), registry: registry() };
-    let decoded = STANDARD.decode(entry.auth.trim()).map_err(|_| bad())?;
-    let text = String::from_utf8(decoded).map_err(|_| bad())?;
-    let (user, password) = text.split_once(':').ok_or_else(bad)?;
+    let auth_error = || CredentialsError::Auth { from: from(), registry: registry() };
+    let decoded = STANDARD.decode(entry.auth.trim()).map_err(|_| auth_error())?;
+    let text = String::from_utf8(decoded).map_err(|_| auth_error())?;
+    let (user, password) = text.split_once(':').ok_or_else(auth_error)?;
     Ok(RegistryAuth::Basic(user.to_owned(), password.trim_end_matches('\0').to_owned()))
 }
 
@@ -185,13 +185,13 @@ mod tests {
     fn pull_login_takes_precedence_and_is_never_printed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.json");
-        let of = |password: &str| {
+        let config_with = |password: &str| {
             format!(r#"{{"auths":{{"a.local":{{"username":"u","password":"{password}"}}}}}}"#)
         };
-        std::fs::write(&path, of("node").replace("a.local", "b.local")).unwrap();
+        std::fs::write(&path, config_with("node").replace("a.local", "b.local")).unwrap();
         let login =
             |text: &str| Login { name: "'pull'".into(), docker_config: text.as_bytes().to_vec() };
-        let pull_login = login(&of("own"));
+        let pull_login = login(&config_with("own"));
         let find = |login: &Login, host: &str| find(Some(login), Some(&path), &[host]);
         let basic = |password: &str| RegistryAuth::Basic("u".into(), password.into());
         assert!(find(&pull_login, "a.local").unwrap() == basic("own"));

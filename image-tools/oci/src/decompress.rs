@@ -195,8 +195,8 @@ mod tests {
     fn truncation_is_an_error() {
         let data = vec![7u8; 100_000];
         for compressed in [gzip(&data), compress_to_vec(&data[..], CompressionLevel::Fastest)] {
-            for cut in [5, 9, compressed.len() / 2, compressed.len() - 1] {
-                assert!(read_all(compressed[..cut].to_vec()).is_err(), "cut at {cut}");
+            for length in [5, 9, compressed.len() / 2, compressed.len() - 1] {
+                assert!(read_all(compressed[..length].to_vec()).is_err(), "cut at {length}");
             }
         }
     }

@@ -122,10 +122,13 @@ mod tests {
 
     #[test]
     fn parses_only_sha256() {
-        let good = format!("sha256:{}", "a".repeat(64));
-        assert_eq!(good.parse::<Digest>().unwrap().to_string(), good);
-        for bad in ["", "sha256:", "sha256:zz", "md5:00", "../../etc/passwd", "sha256:../x"] {
-            assert!(matches!(bad.parse::<Digest>(), Err(DigestError::Malformed(_))), "{bad}");
+        let valid = format!("sha256:{}", "a".repeat(64));
+        assert_eq!(valid.parse::<Digest>().unwrap().to_string(), valid);
+        for invalid in ["", "sha256:", "sha256:zz", "md5:00", "../../etc/passwd", "sha256:../x"] {
+            assert!(
+                matches!(invalid.parse::<Digest>(), Err(DigestError::Malformed(_))),
+                "{invalid}"
+            );
         }
         assert!(format!("sha256:{}", "A".repeat(64)).parse::<Digest>().is_err());
         assert!(matches!("sha512:00".parse::<Digest>(), Err(DigestError::Algorithm(_))));

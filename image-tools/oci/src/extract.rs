@@ -116,7 +116,7 @@ pub fn extract(
 /// `name` escapes `dir`, or an I/O error occurs.
 pub fn place(
     file: &Path,
-    then: Source,
+    transfer: Source,
     dir: &Path,
     name: &str,
     mode: u32,
@@ -132,7 +132,7 @@ pub fn place(
     if rootdir::lstat(parent.as_fd(), last).map_err(failed)?.is_some() {
         root.remove(parent.as_fd(), last).map_err(failed)?;
     }
-    if then == Source::Moved && rustix::fs::renameat(CWD, file, &*parent, last).is_ok() {
+    if transfer == Source::Moved && rustix::fs::renameat(CWD, file, &*parent, last).is_ok() {
         let flags = rustix::fs::AtFlags::empty();
         return rustix::fs::chmodat(&*parent, last, Mode::from_raw_mode(mode), flags)
             .map_err(|error| failed(error.into()));

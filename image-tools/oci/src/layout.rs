@@ -47,10 +47,10 @@ pub(super) fn find(
     host: &Platform,
     file: Option<&str>,
 ) -> Result<Vec<ArchiveImage>, ArchiveError> {
-    let mark: LayoutFile =
+    let marker: LayoutFile =
         read(archive, archive.file(LAYOUT_FILE, "OCI layout marker")?, LAYOUT_FILE)?;
-    if !mark.image_layout_version.starts_with("1.") {
-        return Err(ArchiveError::LayoutVersion(mark.image_layout_version));
+    if !marker.image_layout_version.starts_with("1.") {
+        return Err(ArchiveError::LayoutVersion(marker.image_layout_version));
     }
     let bytes = archive.document(archive.file(INDEX, "image list")?, INDEX)?;
     let document = Document::parse(&bytes, INDEX).map_err(in_document(INDEX))?;
@@ -62,11 +62,11 @@ pub(super) fn find(
     for (position, entry) in entries.iter().enumerate() {
         walk.descend(entry, &Err(position), None, &[], 0)?;
     }
-    let mut found = Vec::new();
+    let mut images = Vec::new();
     for (name, candidates) in by_name {
-        found.push(choose(archive, name, candidates, host)?);
+        images.push(choose(archive, name, candidates, host)?);
     }
-    Ok(found)
+    Ok(images)
 }
 
 struct Walk<'a> {
@@ -141,7 +141,7 @@ fn choose(
     candidates: Vec<Candidate>,
     host: &Platform,
 ) -> Result<ArchiveImage, ArchiveError> {
-    let only = candidates.len() == 1;
+    let is_single = candidates.len() == 1;
     let mut best: Option<(u32, &Candidate)> = None;
     for candidate in &candidates {
         let rank = match &candidate.descriptor.platform {
@@ -151,7 +151,7 @@ fn choose(
         };
         // A sole candidate is accepted for any platform, as in Docker, because some images are
         // mislabelled.
-        let rank = if only { Some(0) } else { rank };
+        let rank = if is_single { Some(0) } else { rank };
         if let Some(rank) = rank
             && best.is_none_or(|(best_rank, _)| rank < best_rank)
         {

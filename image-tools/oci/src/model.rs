@@ -121,8 +121,8 @@ struct RawDocument {
 impl Document {
     /// Parses a manifest or an index. The kind is detected from the fields, because the media type
     /// is optional in both.
-    pub(crate) fn parse(bytes: &[u8], what: &str) -> Result<Document, DocumentError> {
-        let raw: RawDocument = parse(bytes, what)?;
+    pub(crate) fn parse(bytes: &[u8], description: &str) -> Result<Document, DocumentError> {
+        let raw: RawDocument = parse(bytes, description)?;
         if raw.schema_version != 2 {
             let kind = format!("schema version {} {}", raw.schema_version, raw.media_type);
             return Err(DocumentError::MediaType(kind));
@@ -278,10 +278,10 @@ pub(crate) fn no_platform<'a>(
 
 pub(crate) fn parse<'de, T: Deserialize<'de>>(
     bytes: &'de [u8],
-    what: &str,
+    description: &str,
 ) -> Result<T, DocumentError> {
     serde_json::from_slice(bytes)
-        .map_err(|source| DocumentError::Json { what: what.to_owned(), source })
+        .map_err(|source| DocumentError::Json { what: description.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -326,8 +326,8 @@ mod tests {
         let chart = manifest("application/vnd.cncf.helm.chart.content.v1.t+gzip");
         let error = Document::parse(chart.as_bytes(), "x").unwrap_err();
         assert!(matches!(error, DocumentError::NotAnImage(_)), "{error}");
-        for bad in ["{}", r#"{"schemaVersion":1}"#, r#"{"schemaVersion":2}"#, "[", ""] {
-            assert!(Document::parse(bad.as_bytes(), "x").is_err(), "{bad}");
+        for invalid in ["{}", r#"{"schemaVersion":1}"#, r#"{"schemaVersion":2}"#, "[", ""] {
+            assert!(Document::parse(invalid.as_bytes(), "x").is_err(), "{invalid}");
         }
     }
 }

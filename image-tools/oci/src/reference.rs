@@ -106,19 +106,19 @@ impl FromStr for ImageReference {
     type Err = ReferenceError;
 
     fn from_str(text: &str) -> Result<ImageReference, ReferenceError> {
-        let written = || text.chars().take(NAME_LENGTH_MAX).collect::<String>();
+        let input = || text.chars().take(NAME_LENGTH_MAX).collect::<String>();
         if text.is_empty() {
             return Err(ReferenceError::Empty);
         }
         if text.contains("://") {
-            return Err(ReferenceError::Scheme(written()));
+            return Err(ReferenceError::Scheme(input()));
         }
         let (rest, digest) = match text.split_once('@') {
             None => (text, None),
             Some((rest, digest)) => {
                 let parsed = digest
                     .parse::<Digest>()
-                    .map_err(|source| ReferenceError::Digest { reference: written(), source })?;
+                    .map_err(|source| ReferenceError::Digest { reference: input(), source })?;
                 (rest, Some(parsed))
             }
         };
@@ -133,14 +133,14 @@ impl FromStr for ImageReference {
         if let Some(tag) = tag
             && !is_tag(tag)
         {
-            return Err(ReferenceError::Tag { reference: written(), tag: tag.to_owned() });
+            return Err(ReferenceError::Tag { reference: input(), tag: tag.to_owned() });
         }
         let (registry, repository) = split_name(name);
         if !is_registry(registry) {
             let registry = registry.to_owned();
-            return Err(ReferenceError::Registry { reference: written(), registry });
+            return Err(ReferenceError::Registry { reference: input(), registry });
         }
-        check_repository(&written(), &repository)?;
+        check_repository(&input(), &repository)?;
         let version = match digest {
             Some(digest) => Version::Digest(digest),
             None => Version::Tag(tag.unwrap_or(DEFAULT_TAG).to_owned()),
@@ -204,8 +204,11 @@ fn is_tag(tag: &str) -> bool {
 fn check_repository(reference: &str, repository: &str) -> Result<(), ReferenceError> {
     for part in repository.split('/') {
         if part.bytes().any(|b| b.is_ascii_uppercase()) {
-            let lower = reference.to_lowercase();
-            return Err(ReferenceError::UpperCase { reference: reference.to_owned(), lower });
+            let lowercase = reference.to_lowercase();
+            return Err(ReferenceError::UpperCase {
+                reference: reference.to_owned(),
+                lower: lowercase,
+            });
         }
         if !is_component(part) {
             let part = part.to_owned();

@@ -90,8 +90,8 @@ impl RootDir {
             let (name, above) = (&names[end - 1], &names[..end - 1]);
             let parent = self.directory(above)?;
             let existing = lstat(parent.as_fd(), name)?;
-            let hidden = existing.as_ref().is_some_and(is_whiteout);
-            if hidden {
+            let was_whiteout = existing.as_ref().is_some_and(is_whiteout);
+            if was_whiteout {
                 self.remove(parent.as_fd(), name)?;
             } else if existing.is_some() {
                 continue;
@@ -99,7 +99,7 @@ impl RootDir {
             rustix::fs::mkdirat(&*parent, name, Mode::RWXU)?;
             let created = open_directory(parent.as_fd(), name)?;
             rustix::fs::fchmod(&created, Mode::from_raw_mode(0o755))?;
-            if hidden {
+            if was_whiteout {
                 set_opaque(created.as_fd())?;
             } else {
                 self.implied.insert(join(&names[..end]));

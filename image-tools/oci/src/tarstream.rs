@@ -162,8 +162,8 @@ impl<R: Read> TarStream<R> {
             return Ok(None);
         }
         let missing = self.skip(self.content)?;
-        let short = missing + self.skip(self.padding)?;
-        if missing > 0 || (short > 0 && !self.end_optional) {
+        let missing_with_padding = missing + self.skip(self.padding)?;
+        if missing > 0 || (missing_with_padding > 0 && !self.end_optional) {
             return Err(TarError::Truncated { place: self.place() });
         }
         (self.content, self.padding) = (0, 0);
@@ -184,10 +184,10 @@ impl<R: Read> TarStream<R> {
         }
         let mut header = Header::new_old();
         header.as_mut_bytes().copy_from_slice(&block);
-        let sum: u32 = (0..BLOCK_BYTES)
+        let checksum: u32 = (0..BLOCK_BYTES)
             .map(|i| if (148..156).contains(&i) { 32 } else { u32::from(block[i]) })
             .sum();
-        if header.cksum().ok() != Some(sum) {
+        if header.cksum().ok() != Some(checksum) {
             return Err(TarError::Checksum { offset });
         }
         Ok(Some(header))
@@ -208,38 +208,44 @@ impl<R: Read> TarStream<R> {
         Ok(bytes)
     }
 
-    fn finish_entry(&mut self, header: &Header, over: Overrides) -> Result<Entry, TarError> {
-        let path = over.path.unwrap_or_else(|| header.path_bytes().into_owned());
+    fn finish_entry(&mut self, header: &Header, overrides: Overrides) -> Result<Entry, TarError> {
+        let path = overrides.path.unwrap_or_else(|| header.path_bytes().into_owned());
         let name = String::from_utf8_lossy(&path).into_owned();
-        let bad = |field| TarError::Field { path: name.clone(), field };
+        let field_error = |field| TarError::Field { path: name.clone(), field };
         if path.contains(&0) {
-            return Err(bad("path"));
+            return Err(field_error("path"));
         }
-        if over.sparse || header.entry_type().is_gnu_sparse() {
+        if overrides.sparse || header.entry_type().is_gnu_sparse() {
             return Err(TarError::Sparse { path: name });
         }
         let kind = kind(header.entry_type(), &path)
             .map_err(|kind| TarError::Kind { path: name.clone(), kind })?;
-        let link = match over.link {
+        let link = match overrides.link {
             Some(link) => link,
             None => header.link_name_bytes().unwrap_or_default().into_owned(),
         };
         let raw = header.as_old();
-        let id = |over: Option<u32>, bytes: &[u8], parsed: io::Result<u64>, field| match over {
-            Some(id) => Ok(id),
-            None => number(bytes, parsed).and_then(|id| u32::try_from(id).ok()).ok_or(bad(field)),
+        let id = |overrides: Option<u32>, bytes: &[u8], parsed: io::Result<u64>, field| {
+            match overrides {
+                Some(id) => Ok(id),
+                None => number(bytes, parsed)
+                    .and_then(|id| u32::try_from(id).ok())
+                    .ok_or(field_error(field)),
+            }
         };
         // Other entry types have no content, regardless of the size in their header. Go's
         // archive/tar does the same.
-        let size = match (kind, over.size) {
+        let size = match (kind, overrides.size) {
             (EntryKind::File, Some(size)) => size,
-            (EntryKind::File, None) => number(&raw.size, header.entry_size()).ok_or(bad("size"))?,
+            (EntryKind::File, None) => {
+                number(&raw.size, header.entry_size()).ok_or(field_error("size"))?
+            }
             _ => 0,
         };
         if i64::try_from(size).is_err() {
-            return Err(bad("size"));
+            return Err(field_error("size"));
         }
-        let mtime = match over.mtime {
+        let mtime = match overrides.mtime {
             Some(mtime) => mtime,
             // GNU's binary format is signed. An unreadable time defaults to the Unix epoch.
             None => (header.mtime().unwrap_or_default() as i64, 0),
@@ -247,12 +253,13 @@ impl<R: Read> TarStream<R> {
         let entry = Entry {
             kind,
             size,
-            mode: number(&raw.mode, header.mode().map(u64::from)).ok_or(bad("mode"))? as u32
+            mode: number(&raw.mode, header.mode().map(u64::from)).ok_or(field_error("mode"))?
+                as u32
                 & 0o7777,
-            uid: id(over.uid, &raw.uid, header.uid(), "uid")?,
-            gid: id(over.gid, &raw.gid, header.gid(), "gid")?,
+            uid: id(overrides.uid, &raw.uid, header.uid(), "uid")?,
+            gid: id(overrides.gid, &raw.gid, header.gid(), "gid")?,
             mtime,
-            xattrs: over.xattrs,
+            xattrs: overrides.xattrs,
             path,
             link,
         };
@@ -300,11 +307,11 @@ impl<R: Read> TarStream<R> {
 
 impl<R: Read> Read for TarStream<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let want = buffer.len().min(usize::try_from(self.content).unwrap_or(usize::MAX));
-        if want == 0 {
+        let limit = buffer.len().min(usize::try_from(self.content).unwrap_or(usize::MAX));
+        if limit == 0 {
             return Ok(0);
         }
-        let count = self.reader.read(&mut buffer[..want])?;
+        let count = self.reader.read(&mut buffer[..limit])?;
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -204,21 +204,21 @@ pub(crate) fn with_index(mut members: Members, entries: &[Value]) -> Members {
 
 /// Lists a directory tree with file sizes, so that tests can check for leftover files.
 pub(crate) fn listing(dir: &Path) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut left = vec![dir.to_owned()];
-    while let Some(dir) = left.pop() {
+    let mut lines = Vec::new();
+    let mut pending = vec![dir.to_owned()];
+    while let Some(dir) = pending.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let entry = entry.unwrap();
             let metadata = entry.metadata().unwrap();
             if metadata.is_dir() {
-                left.push(entry.path());
+                pending.push(entry.path());
             }
             let size = if metadata.is_file() { metadata.len() } else { 0 };
-            found.push(format!("{} {size}", entry.path().display()));
+            lines.push(format!("{} {size}", entry.path().display()));
         }
     }
-    found.sort();
-    found
+    lines.sort();
+    lines
 }
 
 /// Formats an error and its causes on one line.

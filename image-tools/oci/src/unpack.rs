@@ -70,12 +70,12 @@ pub(crate) struct Unpacked {
     /// Directories that were created implicitly, as parents of other entries.
     pub implied: Vec<PathBuf>,
     /// Hard links to files that are not in this layer.
-    pub links_below: Vec<LinkBelow>,
+    pub links_below: Vec<LowerLayerLink>,
 }
 
 /// A hard link whose target is not in the same layer, and so must be in a lower layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LinkBelow {
+pub(crate) struct LowerLayerLink {
     pub path: OsString,
     pub target: OsString,
 }
@@ -191,9 +191,9 @@ impl<'a> Unpacker<'a> {
             self.root.make_directory(above).map_err(applying("create the parent of", entry))?;
         let parent = parent.as_fd();
         if self.purpose == Purpose::Layer
-            && let Some(hidden) = rootdir::strip_prefix(name, WHITEOUT)
+            && let Some(hidden_name) = rootdir::strip_prefix(name, WHITEOUT)
         {
-            return self.whiteout(entry, parent, name, hidden);
+            return self.whiteout(entry, parent, name, hidden_name);
         }
         if matches!(entry.kind, EntryKind::Char | EntryKind::Block) {
             self.summary.devices_skipped += 1;
@@ -313,7 +313,7 @@ impl<'a> Unpacker<'a> {
             Ok(()) => Ok(()),
             Err(Errno::NOENT | Errno::NOTDIR) if self.purpose == Purpose::Layer => {
                 let (path, target) = (join(path), join(&names));
-                self.summary.links_below.push(LinkBelow { path, target });
+                self.summary.links_below.push(LowerLayerLink { path, target });
                 Ok(())
             }
             Err(Errno::NOENT | Errno::NOTDIR) => Err(missing()),
@@ -326,7 +326,7 @@ impl<'a> Unpacker<'a> {
         entry: &Entry,
         parent: BorrowedFd<'_>,
         name: &OsStr,
-        hidden: &OsStr,
+        hidden_name: &OsStr,
     ) -> Result<(), UnpackError> {
         if name == OPAQUE {
             return set_opaque(entry, parent);
@@ -334,21 +334,21 @@ impl<'a> Unpacker<'a> {
         if rootdir::strip_prefix(name, AUFS_PREFIX).is_some() {
             return Ok(());
         }
-        if matches!(hidden.as_bytes(), b"" | b"." | b"..") {
+        if matches!(hidden_name.as_bytes(), b"" | b"." | b"..") {
             return Err(UnpackError::Whiteout { path: entry.name() });
         }
         // A whiteout applies only to lower layers, so an entry with that name in this layer is
         // preserved. A file hides the lower entry anyway, and a directory must be made opaque.
-        match rootdir::lstat(parent, hidden).map_err(applying("stat", entry))? {
+        match rootdir::lstat(parent, hidden_name).map_err(applying("stat", entry))? {
             Some(stat) if rootdir::file_type(&stat) == FileType::Directory => {
-                let fd = rootdir::open_directory(parent, hidden)
+                let fd = rootdir::open_directory(parent, hidden_name)
                     .map_err(applying("open the directory of", entry))?;
                 set_opaque(entry, fd.as_fd())
             }
             Some(_) => Ok(()),
             None => {
                 let mode = Mode::empty();
-                rustix::fs::mknodat(parent, hidden, FileType::CharacterDevice, mode, 0)
+                rustix::fs::mknodat(parent, hidden_name, FileType::CharacterDevice, mode, 0)
                     .map_err(|error| applying("write a whiteout for", entry)(error.into()))
             }
         }

@@ -30,8 +30,8 @@ impl Client {
     pub fn new(ca_file: Option<&Path>) -> Result<Client, ClientError> {
         let mut extra = Vec::new();
         if let Some(path) = ca_file {
-            let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-            extra = read.map_err(|source| ClientError::Authority {
+            let result = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+            extra = result.map_err(|source| ClientError::Authority {
                 path: path.into(),
                 source: source.into(),
             })?;
@@ -50,11 +50,11 @@ impl HttpClient for Client {
             let (parts, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             let request = reqwest::Request::try_from(Request::from_parts(parts, body));
-            let other = |error: reqwest::Error| Error::Other(describe(&error).into());
-            let response = client.execute(request.map_err(other)?).await.map_err(other)?;
+            let to_error = |error: reqwest::Error| Error::Other(describe(&error).into());
+            let response = client.execute(request.map_err(to_error)?).await.map_err(to_error)?;
             let response: http::Response<reqwest::Body> = response.into();
             let (parts, body) = response.into_parts();
-            let body = body.collect().await.map_err(other)?.to_bytes();
+            let body = body.collect().await.map_err(to_error)?.to_bytes();
             Ok(BytesResponse::from(http::Response::from_parts(parts, Full::new(body))))
         })
     }

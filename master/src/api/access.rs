@@ -82,7 +82,9 @@ pub(crate) fn check(
         Peer::External(address) if admits => {
             return Err(ApiError::ExternalNetwork { peer: address.ip() });
         }
-        Peer::UntrustedLocal(_, who) if !admits => return Err(ApiError::UntrustedLocal { who }),
+        Peer::UntrustedLocal(_, client) if !admits => {
+            return Err(ApiError::UntrustedLocal { who: client });
+        }
         Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => address,
     };
     if !admits && !peer.is_local() {
@@ -140,7 +142,13 @@ mod tests {
     const NEAR: &str = "127.0.0.1:4000";
     const FAR: &str = "192.168.1.7:4000";
 
-    fn verdict(peer: &str, method: &Method, origin: &str, host: &str, open: bool) -> &'static str {
+    fn verdict(
+        peer: &str,
+        method: &Method,
+        origin: &str,
+        host: &str,
+        open_api: bool,
+    ) -> &'static str {
         let peer = match peer {
             "unix" => Peer::Unix,
             address => Peer::Tcp(address.parse().unwrap()),
@@ -151,7 +159,7 @@ mod tests {
                 headers.insert(name, HeaderValue::from_str(value).unwrap());
             }
         }
-        match check(peer, method, &headers, open, false) {
+        match check(peer, method, &headers, open_api, false) {
             Ok(()) => "ok",
             Err(ApiError::AccessDenied { .. }) => "401",
             Err(ApiError::ForeignOrigin { .. } | ApiError::ForeignHost { .. }) => "403",
@@ -185,9 +193,12 @@ mod tests {
             (NEAR, Method::POST, "http://evil.example", "evil.example", false, "403"),
             (NEAR, Method::GET, "", "evil.example:8080", true, "ok"),
         ];
-        for (peer, method, origin, host, open, want) in rows {
-            let got = verdict(peer, &method, origin, host, open);
-            assert_eq!(got, want, "{peer} {method} origin={origin} host={host} open={open}");
+        for (peer, method, origin, host, open_api, expected) in rows {
+            let actual = verdict(peer, &method, origin, host, open_api);
+            assert_eq!(
+                actual, expected,
+                "{peer} {method} origin={origin} host={host} open={open_api}"
+            );
         }
     }
 
@@ -207,8 +218,9 @@ mod tests {
         }
         assert!(own_addresses().contains(&Ipv6Addr::LOCALHOST));
         let external = Peer::External("[2001:db8::7]:4000".parse().unwrap());
-        let check_access =
-            |open| check(external, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
+        let check_access = |open_api| {
+            check(external, &Method::GET, &HeaderMap::new(), open_api, false).unwrap_err()
+        };
         assert!(matches!(check_access(true), ApiError::ExternalNetwork { .. }));
         assert!(matches!(check_access(false), ApiError::AccessDenied { .. }));
         // Users can log in from another host, but not from the internet.

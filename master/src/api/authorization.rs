@@ -39,12 +39,12 @@ enum Decision {
 /// # Errors
 /// The client lacks the permission.
 pub(super) fn check(
-    right: Requirement,
+    requirement: Requirement,
     target: &RouteMatch,
     call: &RequestContext,
 ) -> Result<Option<RequestContext>, ApiError> {
-    let Some(login) = call.principal.user() else { return right.check(call).map(|()| None) };
-    match decide(right, target, &login.permissions) {
+    let Some(login) = call.principal.user() else { return requirement.check(call).map(|()| None) };
+    match decide(requirement, target, &login.permissions) {
         Decision::Allowed | Decision::ByCommand => Ok(None),
         Decision::Filtered => {
             let visible_state = call
@@ -61,35 +61,35 @@ pub(super) fn check(
     }
 }
 
-fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
-    let need = |role, path: String| match role_at(rights, &path) >= Some(role) {
+fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
+    let require = |role, path: String| match role_at(rights, &path) >= Some(role) {
         true => Decision::Allowed,
         false => Decision::Denied(role, path),
     };
-    match right {
+    match requirement {
         Requirement::View if rights.is_empty() => {
             Decision::Denied(Role::View, CLUSTER_SCOPE.into())
         }
         Requirement::View if rights.contains_key(&GroupId::root()) => Decision::Allowed,
         // Logs of exited tasks are stored on their nodes, where they cannot be filtered.
-        Requirement::View if names_task(target) => need(Role::View, target_path(target)),
+        Requirement::View if names_task(target) => require(Role::View, target_path(target)),
         Requirement::View => Decision::Filtered,
-        Requirement::ViewAll => need(Role::View, CLUSTER_SCOPE.into()),
+        Requirement::ViewAll => require(Role::View, CLUSTER_SCOPE.into()),
         Requirement::Own => Decision::Allowed,
         Requirement::Change if rights.values().max() >= Some(&Role::Operate) => Decision::ByCommand,
         Requirement::Change => Decision::Denied(Role::Operate, CLUSTER_SCOPE.into()),
         // Task names can be abbreviated, and must not match other groups' tasks.
         Requirement::Operate if target.resource.path.contains("{task+}") => {
-            match need(Role::Operate, target_path(target)) {
+            match require(Role::Operate, target_path(target)) {
                 Decision::Allowed if !rights.contains_key(&GroupId::root()) => Decision::Filtered,
-                verdict => verdict,
+                decision => decision,
             }
         }
-        Requirement::Operate => need(Role::Operate, target_path(target)),
-        Requirement::Admin | Requirement::Trusted => need(Role::Admin, CLUSTER_SCOPE.into()),
-        Requirement::VerifiedAdmin => match need(Role::Admin, CLUSTER_SCOPE.into()) {
+        Requirement::Operate => require(Role::Operate, target_path(target)),
+        Requirement::Admin | Requirement::Trusted => require(Role::Admin, CLUSTER_SCOPE.into()),
+        Requirement::VerifiedAdmin => match require(Role::Admin, CLUSTER_SCOPE.into()) {
             Decision::Allowed => Decision::NeedsToken,
-            verdict => verdict,
+            decision => decision,
         },
         // A user's password does not prove that the request is local.
         Requirement::LocalOnly => Decision::LocalOnly,
@@ -117,8 +117,8 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     if role_at(&login.permissions, CLUSTER_SCOPE) >= Some(Role::Admin) {
         return Ok(());
     }
-    let touched = call.api().store.read(|state| affected_paths(state, command));
-    touched.iter().try_for_each(|path| permit_path(login, path))
+    let affected = call.api().store.read(|state| affected_paths(state, command));
+    affected.iter().try_for_each(|path| permit_path(login, path))
 }
 
 /// Checks that the client may change a secret.
@@ -195,12 +195,12 @@ fn target_path(target: &RouteMatch) -> String {
 
 /// Returns the paths of all resources that a command changes or reads.
 fn affected_paths(state: &State, command: &Command) -> Vec<String> {
-    let of_deployment = |id: &DeploymentId| match state.deployments.get(id) {
+    let deployment_paths = |id: &DeploymentId| match state.deployments.get(id) {
         Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),
         // The state machine rejects the command anyway.
         None => Vec::new(),
     };
-    let of_instances = |ids: &[InstanceId]| {
+    let instance_paths = |ids: &[InstanceId]| {
         let app = |id: &InstanceId| {
             let instance_app = state.instances.get(id).map(|instance| &instance.app_id);
             let app = instance_app
@@ -234,19 +234,19 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             vec![id.clone()]
         }
         Command::Decommission { ids } | Command::Wipe { ids } | Command::StopRuns { ids, .. } => {
-            of_instances(ids)
+            instance_paths(ids)
         }
         Command::CancelDeployment { id }
         | Command::Promote { id }
-        | Command::RollBack { id, .. } => of_deployment(id),
+        | Command::RollBack { id, .. } => deployment_paths(id),
         Command::RemoveSecret { name } => vec![name.clone()],
         Command::PutJob { job, .. } => {
             let instance_app =
                 state.jobs.get(&job.name).map(|instance_app| secrets(&instance_app.job.app));
             let instance_app = instance_app.unwrap_or_default();
-            let fresh =
+            let new_secrets =
                 secrets(&job.app).into_iter().filter(|secret| !instance_app.contains(secret));
-            [job.name.path().0].into_iter().chain(fresh).collect()
+            [job.name.path().0].into_iter().chain(new_secrets).collect()
         }
         Command::RemoveJob { name }
         | Command::RunJob { name, .. }
@@ -258,8 +258,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
 
 /// Returns the apps of the deployments that a forced change cancels.
 fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
-    let touched = changes.iter().filter(|_| force).map(AppChange::app_id);
-    let deployments = touched.flat_map(|id| state.deployments_touching(id));
+    let affected = changes.iter().filter(|_| force).map(AppChange::app_id);
+    let deployments = affected.flat_map(|id| state.deployments_touching(id));
     deployments.flat_map(|deployment| deployment.affected()).map(|id| id.0).collect()
 }
 
@@ -320,7 +320,7 @@ mod tests {
             let path = path.replace('!', "");
             for endpoint in resource.endpoints {
                 let target = endpoint::find(&endpoint.method, &path).expect("its own path");
-                let got = users.each_ref().map(|rights| {
+                let actual = users.each_ref().map(|rights| {
                     match decide(endpoint.requirement, &target, rights) {
                         Decision::Allowed | Decision::NeedsToken => "yes",
                         Decision::Filtered => "part",
@@ -328,7 +328,7 @@ mod tests {
                         _ => "-",
                     }
                 });
-                table += &format!("{} {} {}\n", endpoint.method, resource.path, got.join(" "));
+                table += &format!("{} {} {}\n", endpoint.method, resource.path, actual.join(" "));
             }
         }
         let lines = TABLE.lines().filter(|line| !line.starts_with('#'));

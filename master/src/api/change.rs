@@ -36,7 +36,7 @@ pub(crate) async fn commit(call: &RequestContext, command: Command) -> Result<Co
 async fn commit_for(
     call: &RequestContext,
     command: Command,
-    of_one_app: bool,
+    single_app: bool,
 ) -> Result<Committed, ApiError> {
     authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
@@ -44,7 +44,7 @@ async fn commit_for(
         client_ip: call.client_ip(),
         uri: call.path.clone(),
         user: call.principal.user().map(|login| login.name.clone()),
-        of_one_app,
+        of_one_app: single_app,
     };
     Ok(with_propose_timeout(call.api().propose.propose_for(command, Some(requester))).await??)
 }
@@ -82,14 +82,14 @@ async fn start(
     call: &RequestContext,
     changes: Vec<AppChange>,
     force: bool,
-    of_one_app: bool,
+    single_app: bool,
 ) -> Result<StartedDeployment, ApiError> {
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());
-    let touched: Vec<AppId> = changes.iter().map(|change| change.app_id().clone()).collect();
+    let affected: Vec<AppId> = changes.iter().map(|change| change.app_id().clone()).collect();
     let command = Command::ChangeApps { deployment_id: deployment_id.clone(), changes, force };
-    let committed = commit_for(call, command, of_one_app)
+    let committed = commit_for(call, command, single_app)
         .await
-        .inspect_err(|error| publish_failure(call.api(), &touched, error))?;
+        .inspect_err(|error| publish_failure(call.api(), &affected, error))?;
     tracing::info!(deployment_id = %deployment_id, "deployment started");
     Ok(started(call.api(), deployment_id, &committed))
 }
@@ -141,17 +141,17 @@ pub(crate) async fn roll_back(
 ) -> Result<StartedDeployment, ApiError> {
     let api = call.api();
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());
-    let back = deployment_id.clone();
-    let touched =
+    let rollback_id = deployment_id.clone();
+    let affected =
         api.store.read(|state| state.deployments.get(&id).map(|deployment| deployment.affected()));
     let command = Command::RollBack { id: id.clone(), deployment_id, reason };
     let committed = commit(call, command).await.inspect_err(|error| {
-        if let Some(touched) = &touched {
-            publish_failure(api, touched, error);
+        if let Some(affected) = &affected {
+            publish_failure(api, affected, error);
         }
     })?;
     tracing::info!(deployment_id = %id, "deployment rollback started");
-    Ok(started(api, back, &committed))
+    Ok(started(api, rollback_id, &committed))
 }
 
 fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeployment {
@@ -163,9 +163,9 @@ fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeploym
     StartedDeployment { id, version }
 }
 
-fn publish_failure(api: &Api, touched: &[AppId], error: &ApiError) {
+fn publish_failure(api: &Api, affected: &[AppId], error: &ApiError) {
     api.events.publish(EventBody::GroupChangeFailed {
-        group_id: group_of(touched),
+        group_id: group_of(affected),
         version: timestamp::format(api.store.now()),
         reason: error.message(),
     });

@@ -107,7 +107,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let target = endpoint::find(method, request.uri().path());
     let is_public =
         target.as_ref().is_some_and(|matched| matched.resource.behavior == PathBehavior::Public);
-    let who = match forward_target {
+    let principal = match forward_target {
         // Handlers of public paths do not depend on the client's identity.
         _ if is_public => {
             access::check(peer, method, headers, shared.open_api, true)?;
@@ -125,7 +125,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
                 // Redirect browsers to the login form; other clients get the error.
                 return web_ui::redirect_to_login(&request).ok_or(error);
             }
-            who => who?,
+            principal => principal?,
         },
         Some(_) => login::authenticate_forwarded(&shared, peer, user.as_deref(), headers).await?,
     };
@@ -147,7 +147,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         shared: shared.clone(),
         api_override: None,
         peer,
-        principal: who,
+        principal,
         forward_target,
         query: Query::of(&parts.uri),
         path: parts.uri.path().to_string(),

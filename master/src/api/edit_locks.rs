@@ -32,10 +32,10 @@ impl Default for EditLocks {
 impl EditLocks {
     /// Locks one app or pod.
     pub(crate) async fn lock_app(&self, id: &AppId) -> EditGuard<'_> {
-        let others = self.all.read().await;
+        let shared_guard = self.all.read().await;
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(id.as_str());
         let app = self.apps[(hash % STRIPES as u64) as usize].lock().await;
-        EditGuard::One { _others: others, _app: app }
+        EditGuard::One { _others: shared_guard, _app: app }
     }
 
     /// Locks all apps, pods and groups.

@@ -229,10 +229,10 @@ mod tests {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
                 // Plugin paths respond with 404 for every method.
-                let fits = reads
+                let valid = reads
                     || endpoint.requirement > Requirement::ViewAll
                     || resource.path.contains("plugin");
-                assert!(fits, "{} {}", endpoint.method, resource.path);
+                assert!(valid, "{} {}", endpoint.method, resource.path);
             }
         }
     }

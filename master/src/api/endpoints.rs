@@ -313,7 +313,7 @@ resources! {
     }
     "/v1/bramble/https-authority", Leader {
         /// Get the certificate of the HTTPS CA
-        GET View => |call, _, _| native::https_authority(call),
+        GET View => |call, _, _| native::get_https_ca(call),
     }
     "/v1/bramble/certificates", Leader {
         /// List the HTTPS certificates of apps

@@ -362,11 +362,11 @@ impl ApiError {
 }
 
 fn format_candidates(candidates: &[String], unreachable: &[String]) -> String {
-    let mark = |id: &String| match unreachable.contains(id) {
+    let label = |id: &String| match unreachable.contains(id) {
         true => format!("{id} (unreachable)"),
         false => id.clone(),
     };
-    candidates.iter().map(mark).collect::<Vec<_>>().join(", ")
+    candidates.iter().map(label).collect::<Vec<_>>().join(", ")
 }
 
 fn artifact_status(error: &ArtifactError) -> StatusCode {
@@ -461,8 +461,8 @@ fn rejection_message(rejection: &Rejection) -> String {
 }
 
 /// Describes a rejected local client.
-fn describe_local_client(who: LocalClient) -> String {
-    match who {
+fn describe_local_client(client: LocalClient) -> String {
+    match client {
         LocalClient::Task => "a task".into(),
         LocalClient::User(uid) => format!("local user {uid}"),
         LocalClient::Trusted | LocalClient::Unknown => "a process that has exited".into(),

@@ -89,18 +89,18 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
-    let busy = seconds((ticks(11) + ticks(12)) * TICK_MS);
+    let cpu_seconds = seconds((ticks(11) + ticks(12)) * TICK_MS);
     out.metric(
         "process_cpu_seconds_total",
         "counter",
         "CPU time used by the bramble process.",
-        busy,
+        cpu_seconds,
     );
-    let of = |text: &str, name: &str| {
+    let field = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0)
     };
-    let memory = of(&read("status"), "VmRSS:") << 10;
+    let memory = field(&read("status"), "VmRSS:") << 10;
     out.metric(
         "process_resident_memory_bytes",
         "gauge",
@@ -115,18 +115,18 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
         "Start time of the bramble process, in Unix seconds.",
         start,
     );
-    let written = of(&read("io"), "write_bytes:");
+    let bytes_written = field(&read("io"), "write_bytes:");
     out.metric(
         "bramble_written_bytes_total",
         "counter",
         "Bytes written to disk by the bramble process.",
-        written,
+        bytes_written,
     );
 }
 
 /// Writes the metrics of this host and its apps.
-fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
-    let host = &measured.host;
+fn node_metrics(out: &mut PrometheusText, report: &UsageReport) {
+    let host = &report.host;
     out.metric("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", host.cpus);
     for (name, help, value) in [
         ("memory_bytes", "Total memory of this host.", host.memory_bytes),
@@ -140,12 +140,12 @@ fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
     ] {
         out.metric(&format!("bramble_machine_{name}"), "gauge", help, value);
     }
-    let busy = seconds(host.busy_ms);
+    let cpu_seconds = seconds(host.busy_ms);
     out.metric(
         "bramble_machine_cpu_seconds_total",
         "counter",
         "Busy CPU time, summed over all cores.",
-        busy,
+        cpu_seconds,
     );
     let help = "Bytes written to all disks since boot.";
     out.optional_metric(
@@ -154,7 +154,7 @@ fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
         help,
         host.written_bytes,
     );
-    let vitals = &measured.vitals;
+    let vitals = &report.vitals;
     let help = "Highest temperature sensor reading on this host.";
     out.optional_metric("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
     for (name, help, occurrence) in [
@@ -165,31 +165,33 @@ fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
         out.optional_metric(&format!("bramble_machine_{name}"), "gauge", help, now);
     }
     let mut apps: BTreeMap<&AppId, (u64, u64, u64)> = BTreeMap::new();
-    for task in &measured.tasks {
-        let (tasks, busy, memory) = apps.entry(&task.app).or_default();
-        (*tasks, *busy, *memory) = (*tasks + 1, *busy + task.busy_ms, *memory + task.memory_bytes);
+    for task in &report.tasks {
+        let (tasks, cpu_seconds, memory) = apps.entry(&task.app).or_default();
+        (*tasks, *cpu_seconds, *memory) =
+            (*tasks + 1, *cpu_seconds + task.busy_ms, *memory + task.memory_bytes);
     }
-    for (app, busy) in &measured.exited_busy_ms {
-        apps.entry(app).or_default().1 += busy;
+    for (app, cpu_seconds) in &report.exited_busy_ms {
+        apps.entry(app).or_default().1 += cpu_seconds;
     }
-    let mut each = |name: &str, kind: &str, help: &str, value: &dyn Fn(&(u64, u64, u64)) -> f64| {
-        out.head(name, kind, help);
-        for (app, used) in apps.iter().take(APPS_MAX) {
-            out.value(name, &[("app", app.as_str())], value(used));
-        }
-    };
-    each("bramble_app_tasks", "gauge", "Number of the app's tasks on this node.", &|used| {
+    let mut per_app =
+        |name: &str, kind: &str, help: &str, value: &dyn Fn(&(u64, u64, u64)) -> f64| {
+            out.head(name, kind, help);
+            for (app, used) in apps.iter().take(APPS_MAX) {
+                out.value(name, &[("app", app.as_str())], value(used));
+            }
+        };
+    per_app("bramble_app_tasks", "gauge", "Number of the app's tasks on this node.", &|used| {
         used.0 as f64
     });
     let help = "CPU time of the app's tasks on this node, including exited tasks.";
-    each("bramble_app_cpu_seconds_total", "counter", help, &|used| seconds(used.1));
-    each(
+    per_app("bramble_app_cpu_seconds_total", "counter", help, &|used| seconds(used.1));
+    per_app(
         "bramble_app_memory_bytes",
         "gauge",
         "Memory used by the app's tasks on this node.",
         &|used| used.2 as f64,
     );
-    traffic_metrics(out, &measured.traffic);
+    traffic_metrics(out, &report.traffic);
 }
 
 fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffic>) {
@@ -203,18 +205,18 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
     const DURATION: &str = "bramble_http_request_duration_seconds";
     out.head(DURATION, "histogram", "Time until the app started to respond.");
     for (app, stats) in apps() {
-        let mut sum = 0;
+        let mut cumulative = 0;
         for (bucket, count) in stats.latency.iter().enumerate() {
-            sum += count;
+            cumulative += count;
             let limit = match bucket + 1 == stats.latency.len() {
                 true => "+Inf".to_string(),
                 false => seconds(1 << bucket).to_string(),
             };
             let labels = [("app", app.as_str()), ("le", limit.as_str())];
-            out.value(&format!("{DURATION}_bucket"), &labels, sum);
+            out.value(&format!("{DURATION}_bucket"), &labels, cumulative);
         }
         out.value(&format!("{DURATION}_sum"), &[("app", app.as_str())], seconds(stats.total_ms));
-        out.value(&format!("{DURATION}_count"), &[("app", app.as_str())], sum);
+        out.value(&format!("{DURATION}_count"), &[("app", app.as_str())], cumulative);
     }
 }
 

@@ -180,7 +180,7 @@ impl Api {
 
     /// Returns whether `store` can substitute for the leader's state. A master that has lost its
     /// log has an empty store, which would wrongly report that there are no apps.
-    pub(crate) fn knows_cluster(&self) -> bool {
+    pub(crate) fn has_cluster_state(&self) -> bool {
         self.has_state && self.log_damage().is_none()
     }
 

@@ -73,8 +73,8 @@ impl AutomaticBackups {
             saved = index;
             refilled = refilled.max(Instant::now()) + INTERVAL;
             let (this, backups) = (this.clone(), backups.clone());
-            let written = tokio::task::spawn_blocking(move || this.write(index, &backups.make()?));
-            if let Ok(Err(error)) = written.await {
+            let result = tokio::task::spawn_blocking(move || this.write(index, &backups.make()?));
+            if let Ok(Err(error)) = result.await {
                 let error: &dyn std::error::Error = &error;
                 tracing::warn!(error, "failed to write an automatic backup");
             }

@@ -71,9 +71,12 @@ async fn a_restart_is_not_a_clone() {
     assert!(callers.accept_incarnation(&lab.node(), 1, &original).await);
     // The node reconnects from the same port, as after a kill, while the old connection still
     // appears open.
-    let (_again, two) = lab.link(&process).await;
-    assert!(callers.accept_incarnation(&lab.node(), 2, &two).await);
-    assert!(callers.accept_incarnation(&lab.node(), 0, &two).await, "one that tells no life");
+    let (_again, second_link) = lab.link(&process).await;
+    assert!(callers.accept_incarnation(&lab.node(), 2, &second_link).await);
+    assert!(
+        callers.accept_incarnation(&lab.node(), 0, &second_link).await,
+        "one that tells no life"
+    );
     assert!(callers.cloned(|_| String::new()).is_empty());
 }
 

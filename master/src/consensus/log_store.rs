@@ -91,9 +91,9 @@ impl EntryCache {
         let in_range =
             self.0.iter().filter(|(entry, _)| (start..end).contains(&entry.log_id.index));
         let within = in_range.take_while(|(_, bytes)| {
-            let more = total_bytes <= budget;
+            let within_budget = total_bytes <= budget;
             total_bytes += bytes;
-            more
+            within_budget
         });
         Some(within.map(|(entry, _)| entry.clone()).collect())
     }

@@ -82,7 +82,7 @@ async fn apply_change(
     consensus: &Consensus,
     change: MembershipChange,
 ) -> Result<(), MembershipError> {
-    let reject = |what: &dyn std::fmt::Display| MembershipError::Refused(what.to_string());
+    let reject = |reason: &dyn std::fmt::Display| MembershipError::Refused(reason.to_string());
     if let MembershipChange::AddLearner(_) = change
         && consensus.profile() == Some(Profile::SingleVoter)
     {

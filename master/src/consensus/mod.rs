@@ -185,8 +185,8 @@ impl Consensus {
         disk::create_dir(&config.dir)
             .map_err(|source| ConsensusError::CreateDir { path: config.dir.clone(), source })?;
         let lock = DirLock::acquire(&config.dir)?;
-        let (leadership, leadership_seen) = watch::channel(Leadership::default());
-        let (failure, failure_seen) = watch::channel(None);
+        let (leadership, leadership_rx) = watch::channel(Leadership::default());
+        let (failure, failure_rx) = watch::channel(None);
         let election_state = Arc::new(ElectionState::default());
         let Stores { disk, snapshots, store, state_machine } = stores::open(&config, apply)?;
         let parts = Arc::new(EngineParts {
@@ -212,8 +212,8 @@ impl Consensus {
             switching: tokio::sync::Mutex::default(),
             rounds: HeartbeatRounds::default(),
             election_state,
-            leadership: leadership_seen,
-            failure: failure_seen,
+            leadership: leadership_rx,
+            failure: failure_rx,
             lock: Mutex::new(Some(lock)),
         };
         Ok((Arc::new(consensus), store))
@@ -331,8 +331,8 @@ impl Consensus {
     }
 
     /// Stops (`true`) or resumes (`false`) campaigning in elections. The master still votes.
-    pub fn abstain(&self, on: bool) {
-        self.election_state.abstain(on);
+    pub fn abstain(&self, enabled: bool) {
+        self.election_state.abstain(enabled);
     }
 
     /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
@@ -349,9 +349,9 @@ impl Consensus {
             return false;
         }
         let mut leadership = self.leadership();
-        let other = leadership
+        let new_leader = leadership
             .wait_for(|metrics| metrics.leader.as_ref().is_some_and(|leader| *leader != self.node));
-        match tokio::time::timeout(timeout, other).await {
+        match tokio::time::timeout(timeout, new_leader).await {
             Ok(Ok(_)) => tracing::info!("leadership transferred"),
             Ok(Err(_)) => {
                 tracing::warn!("stepped down, but Raft stopped before a new leader was elected");

@@ -191,11 +191,11 @@ fn jump_index(applied: u64, clock: Time) -> u64 {
 /// Removes every master except `keep`. Tasks on the removed nodes become unreachable, and are
 /// replaced according to their app's strategy.
 fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, String)> {
-    let lost = |node: &Node| node.role != NodeRole::Agent && node.id != *keep;
+    let is_other_master = |node: &Node| node.role != NodeRole::Agent && node.id != *keep;
     let removed: Vec<(NodeId, String)> = state
         .nodes
         .values()
-        .filter(|node| lost(node))
+        .filter(|node| is_other_master(node))
         .map(|node| (node.id.clone(), node.name.clone()))
         .collect();
     for (node, name) in &removed {

@@ -63,8 +63,8 @@ impl ElectionState {
     }
 
     /// Stops (`true`) or resumes (`false`) campaigning.
-    pub fn abstain(&self, on: bool) {
-        self.abstains.store(on, Ordering::Relaxed);
+    pub fn abstain(&self, enabled: bool) {
+        self.abstains.store(enabled, Ordering::Relaxed);
     }
 }
 

@@ -32,17 +32,17 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// Returns the initial profile for `membership` as seen by `me`. A node that has no members and
+    /// Returns the initial profile for `membership` as seen by `local_id`. A node that has no members and
     /// does not bootstrap a cluster waits for a leader to add it.
     pub(super) fn for_membership(
         membership: &Membership<RaftId, Peer>,
-        me: RaftId,
+        local_id: RaftId,
         founds: bool,
     ) -> Self {
         let mut members = membership.nodes().map(|(id, _)| *id);
         match (members.next(), members.next()) {
             (None, _) if founds => Profile::SingleVoter,
-            (Some(only), None) if only == me => Profile::SingleVoter,
+            (Some(sole_voter), None) if sole_voter == local_id => Profile::SingleVoter,
             _ => Profile::multi_voter(),
         }
     }
@@ -127,7 +127,7 @@ impl Profile {
 #[cfg(target_arch = "x86_64")]
 fn is_emulated() -> bool {
     let hypervisor = raw_cpuid::CpuId::new().get_hypervisor_info();
-    hypervisor.is_some_and(|found| found.identify() == raw_cpuid::Hypervisor::QEMU)
+    hypervisor.is_some_and(|info| info.identify() == raw_cpuid::Hypervisor::QEMU)
 }
 
 #[cfg(not(target_arch = "x86_64"))]

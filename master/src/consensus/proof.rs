@@ -14,8 +14,8 @@ impl LeadershipProof for Consensus {
     fn prove(&self) -> ProofFuture<'_> {
         Box::pin(async {
             let Ok(raft) = self.raft() else { return false };
-            let proven = tokio::time::timeout(PROOF_TIMEOUT, raft.ensure_linearizable());
-            matches!(proven.await, Ok(Ok(_))) && self.is_leader()
+            let confirmation = tokio::time::timeout(PROOF_TIMEOUT, raft.ensure_linearizable());
+            matches!(confirmation.await, Ok(Ok(_))) && self.is_leader()
         })
     }
 }

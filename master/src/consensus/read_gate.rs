@@ -35,15 +35,15 @@ impl HeartbeatRounds {
     {
         let arrived = self.sequence.fetch_add(1, Ordering::SeqCst);
         let mut last = self.last.lock().await;
-        if let Some((started_at, found)) = &*last
+        if let Some((started_at, result)) = &*last
             && *started_at > arrived
         {
-            return found.clone();
+            return result.clone();
         }
         let started_at = self.sequence.fetch_add(1, Ordering::SeqCst);
-        let found = round().await;
-        *last = Some((started_at, found.clone()));
-        found
+        let result = round().await;
+        *last = Some((started_at, result.clone()));
+        result
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         // These reads arrive during the first round, so its result is not valid for them.
-        let later: Vec<_> = (0..50).map(|_| read()).collect();
+        let later_reads: Vec<_> = (0..50).map(|_| read()).collect();
         tokio::task::yield_now().await;
         gate.add_permits(1);
         first.await.unwrap().unwrap();
@@ -117,7 +117,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         gate.add_permits(1);
-        for read in join_all(later).await {
+        for read in join_all(later_reads).await {
             read.unwrap().unwrap();
         }
         assert_eq!(started.load(Ordering::SeqCst), 2);
@@ -127,8 +127,8 @@ mod tests {
     async fn a_cancelled_reader_cancels_its_round() {
         let rounds = HeartbeatRounds::default();
         let endless = rounds.join(std::future::pending);
-        let left = tokio::time::timeout(Duration::from_millis(1), endless).await;
-        assert!(left.is_err());
+        let result = tokio::time::timeout(Duration::from_millis(1), endless).await;
+        assert!(result.is_err());
         assert_eq!(
             rounds.join(|| async { Err(ReadError::NoQuorum) }).await,
             Err(ReadError::NoQuorum)

@@ -155,9 +155,9 @@ mod tests {
             let entry = entry(9, &"x".repeat(length));
             let parts = encode(&entry).expect("encodes");
             assert!(parts.iter().all(|p| p.len() <= VALUE_BYTES_MAX));
-            let back = decode(9, &parts).expect("decodes");
-            assert_eq!(back.log_id, entry.log_id);
-            assert_eq!(back.payload, entry.payload, "{length}");
+            let decoded = decode(9, &parts).expect("decodes");
+            assert_eq!(decoded.log_id, entry.log_id);
+            assert_eq!(decoded.payload, entry.payload, "{length}");
         }
     }
 
@@ -190,8 +190,8 @@ mod tests {
         let golden = include_bytes!("fixtures/entry-v1.cbor");
         let parts = encode(&entry(9, "abc")).expect("encodes");
         assert_eq!(hex(&parts.concat()), hex(golden));
-        let back = decode(9, &[golden.to_vec()]).expect("decodes");
-        assert_eq!(back.payload, entry(9, "abc").payload);
+        let decoded = decode(9, &[golden.to_vec()]).expect("decodes");
+        assert_eq!(decoded.payload, entry(9, "abc").payload);
     }
 
     fn hex(bytes: &[u8]) -> String {

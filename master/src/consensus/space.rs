@@ -45,18 +45,23 @@ impl DiskSpace {
         if stat.flags().contains(FsFlags::ST_RDONLY) {
             return Err(SpaceError::ReadOnly { dir: dir() });
         }
-        let free = (stat.blocks_available() as u64).saturating_mul(stat.fragment_size() as u64);
+        let free_bytes =
+            (stat.blocks_available() as u64).saturating_mul(stat.fragment_size() as u64);
         #[cfg(feature = "simulation")]
-        let free = if super::simulated::is_full(&self.dir) { 0 } else { free };
-        let has_room = free > self.free_bytes_min
+        let free_bytes = if super::simulated::is_full(&self.dir) { 0 } else { free_bytes };
+        let has_room = free_bytes > self.free_bytes_min
             || match priority {
                 DiskPriority::Adds => false,
-                DiskPriority::Launches => free + self.reserve.available() > self.free_bytes_min,
-                DiskPriority::Essential => free + self.reserve.available() > ENTRY_BYTES,
+                DiskPriority::Launches => {
+                    free_bytes + self.reserve.available() > self.free_bytes_min
+                }
+                DiskPriority::Essential => free_bytes + self.reserve.available() > ENTRY_BYTES,
             };
         match has_room {
             true => Ok(()),
-            false => Err(SpaceError::Full { dir: dir(), free, reserve: self.free_bytes_min }),
+            false => {
+                Err(SpaceError::Full { dir: dir(), free: free_bytes, reserve: self.free_bytes_min })
+            }
         }
     }
 }

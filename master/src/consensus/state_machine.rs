@@ -182,12 +182,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         if let Some(contents) = self.contents.take() {
-            let written = blocking::run(move || {
+            let result = blocking::run(move || {
                 let bytes = contents.encode()?;
                 drop(contents);
                 snapshots.write(&meta, &bytes)
             });
-            written
+            result
                 .await
                 .map_err(|e| StorageIoError::write_snapshot(None, AnyError::new(&e)))?
                 .map_err(|e| write_error(Some(&self.meta), &e))?;

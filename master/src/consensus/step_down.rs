@@ -37,8 +37,9 @@ pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownErr
     if current.state != ServerState::Leader {
         return Err(StepDownError::NotLeader);
     }
-    let unused_id =
-        (0..).find(|free| current.membership_config.nodes().all(|(node, _)| node != free));
+    let unused_id = (0..).find(|candidate_id| {
+        current.membership_config.nodes().all(|(node, _)| node != candidate_id)
+    });
     let unused_id = unused_id.expect("a membership does not hold every number");
     let request = AppendEntriesRequest {
         vote: Vote::new_committed(current.current_term + 1, unused_id),

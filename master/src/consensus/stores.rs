@@ -34,18 +34,18 @@ pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, Con
     let opened = config.space().reserve.create(|| WatermarkFile::open::<Watermark>(path));
     let (mut file, stored) = opened.map_err(io_error(path))?;
     let stores = match stored {
-        Some(lost @ Watermark { lost: Some(_), .. }) => start_empty(config, apply, lost)?,
+        Some(watermark @ Watermark { lost: Some(_), .. }) => start_empty(config, apply, watermark)?,
         stored => match open_or_rebuild(config, apply, stored) {
             Err(error) if error.is_damage() => {
                 let cause = std::iter::successors(Some(&error as &dyn Error), |&e| e.source());
                 let reason = cause.last().map(ToString::to_string);
-                let lost = Watermark { lost: reason, ..Watermark::default() };
+                let watermark = Watermark { lost: reason, ..Watermark::default() };
                 // Only the most recent damaged log is retained.
                 let _absent = std::fs::remove_dir_all(config.dir.join(DAMAGED_DIR));
                 // Write both slots, because this is the only record that the log was lost.
-                let marked = file.write(&lost).and_then(|()| file.write(&lost));
+                let marked = file.write(&watermark).and_then(|()| file.write(&watermark));
                 marked.and_then(|()| file.sync()).map_err(io_error(path))?;
-                start_empty(config, apply, lost)?
+                start_empty(config, apply, watermark)?
             }
             stores => stores?,
         },
@@ -75,11 +75,11 @@ fn open_or_rebuild(
 fn start_empty(
     config: &ConsensusConfig,
     apply: Apply,
-    lost: Watermark,
+    watermark: Watermark,
 ) -> Result<Stores, ConsensusError> {
     let aside = config.dir.join(DAMAGED_DIR);
     tracing::error!(
-        reason = lost.lost,
+        reason = watermark.lost,
         kept_in = %aside.display(),
         "the Raft log is damaged; this master rejoins when the others have a quorum, and otherwise \
          waits for `bramble restore`"
@@ -90,7 +90,7 @@ fn start_empty(
     }
     #[cfg(feature = "simulation")]
     super::simulated::fake_disk(&config.dir.join(LOG_DIR)).inspect(|disk| disk.erase());
-    open_verified(config, apply, Some(lost))
+    open_verified(config, apply, Some(watermark))
 }
 
 fn open_verified(

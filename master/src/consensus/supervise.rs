@@ -194,7 +194,7 @@ impl SupervisorState {
 /// Returns whether Raft still reports this master as the leader although it has lost contact with a
 /// quorum.
 fn has_lost_quorum(metrics: &Metrics) -> bool {
-    let silent = metrics.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
-    let others = metrics.membership_config.voter_ids().any(|voter| voter != metrics.id);
-    metrics.state == ServerState::Leader && silent && others
+    let quorum_timed_out = metrics.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
+    let has_other_voters = metrics.membership_config.voter_ids().any(|voter| voter != metrics.id);
+    metrics.state == ServerState::Leader && quorum_timed_out && has_other_voters
 }

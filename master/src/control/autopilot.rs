@@ -73,27 +73,30 @@ fn observe_masters(
     let lost_logs = control.membership.lost_logs();
     let observe = |id: &NodeId| {
         let member = members.get(id);
-        let silent = control.contacts.last_contact(id).unwrap_or(since).max(since).elapsed();
+        let since_contact = control.contacts.last_contact(id).unwrap_or(since).max(since).elapsed();
         let caught_up = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
         // Voters need the data key: a leader without it could neither admit nodes nor deliver
         // secrets to tasks.
         let able = caught_up && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.node_id => Liveness::Ready,
-            () if silent >= control.voter_grace => Liveness::Gone,
-            () if silent < SUSPECT_AFTER && able && control.contacts.last_contact(id).is_some() => {
+            () if since_contact >= control.voter_grace => Liveness::Gone,
+            () if since_contact < SUSPECT_AFTER
+                && able
+                && control.contacts.last_contact(id).is_some() =>
+            {
                 Liveness::Ready
             }
             () => Liveness::Unsure,
         };
         let raft_role = member.map_or(RaftRole::NonMember, |m| m.raft_role);
         // A master that has lost its log is removed from Raft and then added again as a new member.
-        let leaves = member.is_some() && lost_logs.contains(id);
+        let lost_log = member.is_some() && lost_logs.contains(id);
         MasterStatus {
             id: id.clone(),
             raft_role,
             liveness,
-            admitted: admitted.contains(id) && !leaves,
+            admitted: admitted.contains(id) && !lost_log,
         }
     };
     all.into_iter().map(observe).collect()

@@ -41,21 +41,21 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             let (present, metrics) = tokio::join!(measure(control), join_all(metrics));
             pasts.retain(|app, _| policies.contains_key(app));
             let (now, wakes) = (control.store.now(), all_can_wake(control));
-            let mut unread = BTreeMap::new();
+            let mut metric_errors = BTreeMap::new();
             for ((app, policy), metric) in policies.iter().zip(metrics) {
-                let past = pasts.entry(app.clone()).or_default();
+                let history = pasts.entry(app.clone()).or_default();
                 let mut load = control.store.read(|state| load(state, now, app, &before, &present));
                 load.busy |= !wakes;
                 match metric {
                     Ok(value) => load.metric = value,
                     Err(why) => {
                         load.complete = false;
-                        unread.insert(app.clone(), why);
+                        metric_errors.insert(app.clone(), why);
                     }
                 }
-                evaluate(control, app, policy, past, &load).await;
+                evaluate(control, app, policy, history, &load).await;
             }
-            for (app, why) in control.diagnostics.record_metric_errors(unread) {
+            for (app, why) in control.diagnostics.record_metric_errors(metric_errors) {
                 tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
             before = present;
@@ -73,8 +73,8 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
     if state.level < level::SCALING {
         return BTreeMap::new();
     }
-    let of = |record: &bramble_core::model::AppRecord| policy(&record.app).0;
-    state.apps.iter().filter_map(|(id, record)| Some((id.clone(), of(record)?))).collect()
+    let policy_of = |record: &bramble_core::model::AppRecord| policy(&record.app).0;
+    state.apps.iter().filter_map(|(id, record)| Some((id.clone(), policy_of(record)?))).collect()
 }
 
 /// Returns whether every node can wake an app that was scaled to zero. This was introduced together
@@ -88,7 +88,7 @@ async fn evaluate(
     control: &Control,
     app: &AppId,
     policy: &Policy,
-    past: &mut LoadHistory,
+    history: &mut LoadHistory,
     load: &Load,
 ) {
     let now = control.store.now();
@@ -98,7 +98,7 @@ async fn evaluate(
         Some((record.app.version, record.app.instances, locked || has_manual_override(record, now)))
     });
     let Some((version, instances, skip)) = looked else { return };
-    let next = past.next(policy, now, instances, load);
+    let next = history.next(policy, now, instances, load);
     let Some(ScaleDecision { instances: desired, reason }) = next.filter(|_| !skip) else { return };
     tracing::info!(app_id = %app, from = instances, to = desired, %reason, "autoscaling app");
     let command = scale(app, version, desired, reason);

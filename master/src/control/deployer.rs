@@ -86,8 +86,8 @@ impl UnreachableSince {
     /// the expiry check, or a lease that expires between the two would be missed until the next
     /// event.
     fn next_expiry(&self, now: Instant) -> Option<Duration> {
-        let left = |since: &Instant| (*since + LEASE_EXPIRY).checked_duration_since(now);
-        self.0.values().filter_map(left).filter(|left| !left.is_zero()).min()
+        let remaining = |since: &Instant| (*since + LEASE_EXPIRY).checked_duration_since(now);
+        self.0.values().filter_map(remaining).filter(|remaining| !remaining.is_zero()).min()
     }
 }
 
@@ -106,11 +106,11 @@ fn reconcile(
         let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, looked));
         for deployment in state.deployments.values() {
             let grace_elapsed = until_judging.is_zero();
-            let back = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
-            match back.flatten() {
-                Some(back) => {
+            let rollback = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
+            match rollback.flatten() {
+                Some(rollback) => {
                     tracing::info!(deployment_id = %deployment.id, "deployment deadline exceeded, rolling back");
-                    commands.push(back);
+                    commands.push(rollback);
                 }
                 None => {
                     let advance = deploy::advance(deployment, state, now, &mut RandomIds);
@@ -122,7 +122,7 @@ fn reconcile(
             commands.extend(deploy::stuck(state, now));
         }
         commands.extend(deploy::expired(state, now));
-        commands.extend(deploy::end_rebalance(state, now));
+        commands.extend(deploy::cancel_rebalance(state, now));
         if control.rebalance && until_judging.is_zero() {
             commands.extend(deploy::rebalance(state, now));
         }
@@ -135,14 +135,14 @@ fn reconcile(
             [deploy::next_deadline(state), deploy::next_stuck(state), deploy::next_expiry(state)];
         let deadline = deadlines.into_iter().flatten().min().map(|deadline| {
             // An expired deadline that triggers no action must not make this loop spin.
-            let left = if deadline > now { deadline.since_ms(now) } else { RETRY_MS };
-            Duration::from_millis(left).max(until_judging)
+            let remaining_ms = if deadline > now { deadline.since_ms(now) } else { RETRY_MS };
+            Duration::from_millis(remaining_ms).max(until_judging)
         });
-        let proven = deploy::next_proven(state, now).map(|at| at.since_ms(now).max(1));
-        let proven = proven.map(Duration::from_millis);
+        let until_proven = deploy::next_proven(state, now).map(|at| at.since_ms(now).max(1));
+        let until_proven = until_proven.map(Duration::from_millis);
         let pause = deadline
             .into_iter()
-            .chain(proven)
+            .chain(until_proven)
             .chain(absence)
             .chain(unreachable.next_expiry(looked))
             .chain(even)
@@ -178,10 +178,10 @@ mod tests {
         let unreachable = UnreachableSince(BTreeMap::from([(id.clone(), since)]));
         let millisecond = Duration::from_millis(1);
         let offsets = [Duration::ZERO, LEASE_EXPIRY - millisecond, LEASE_EXPIRY, LEASE_EXPIRY * 2];
-        for (offset, over) in offsets.into_iter().zip([false, false, true, true]) {
+        for (offset, expired) in offsets.into_iter().zip([false, false, true, true]) {
             let now = since + offset;
-            assert_eq!(unreachable.leases_expired(&id, now), over, "{offset:?}");
-            assert_eq!(unreachable.next_expiry(now), (!over).then(|| LEASE_EXPIRY - offset));
+            assert_eq!(unreachable.leases_expired(&id, now), expired, "{offset:?}");
+            assert_eq!(unreachable.next_expiry(now), (!expired).then(|| LEASE_EXPIRY - offset));
         }
     }
 }

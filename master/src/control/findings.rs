@@ -27,26 +27,26 @@ impl LoopDiagnostics {
     /// Records the declined offers of this pass, and drops apps that are no longer pending.
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut fresh: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
+        let mut updated: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
         for unplaced in &placement.refused {
-            let earlier = entries.remove(&unplaced.app_id);
-            fresh
+            let previous = entries.remove(&unplaced.app_id);
+            updated
                 .entry(unplaced.app_id.clone())
-                .or_insert_with(|| earlier.unwrap_or_default())
+                .or_insert_with(|| previous.unwrap_or_default())
                 .refuse(unplaced, offers, now);
         }
-        *entries = fresh;
+        *entries = updated;
     }
 
     /// Stores the metric errors of this pass, and returns those that are new.
     pub(super) fn record_metric_errors(
         &self,
-        fresh: BTreeMap<AppId, String>,
+        errors: BTreeMap<AppId, String>,
     ) -> Vec<(AppId, String)> {
-        let mut unread = self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = fresh.iter().filter(|(app, _)| !unread.contains_key(*app));
+        let mut previous = self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = errors.iter().filter(|(app, _)| !previous.contains_key(*app));
         let new = new.map(|(app, why)| (app.clone(), why.clone())).collect();
-        *unread = fresh;
+        *previous = errors;
         new
     }
 }

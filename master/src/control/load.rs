@@ -46,28 +46,29 @@ pub(super) fn load(
         .filter_map(|task| Some((&task.id, now.since_ms(task.started_at?) >= WARMUP_MS)))
         .collect();
     let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
-    let was_asked = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
+    let was_queried = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
     let desired = || state.instances_of(app).filter(|candidate| candidate.goal == Goal::Running);
     let complete = desired()
         .filter_map(|candidate| candidate.task.as_ref())
-        .all(|task| was_asked(&task.agent_id));
+        .all(|task| was_queried(&task.agent_id));
     let mut started =
         desired().filter_map(|candidate| state.app_of(candidate).zip(candidate.task.as_ref()));
     let busy = !started.any(|(app, task)| app.is_ready(task));
     let mut load = Load { running, complete, busy, ..Load::default() };
     let (mut requests, mut waited_ms) = (0.0, 0.0);
-    let (mut settled, mut fresh) = (Vec::new(), Vec::new());
+    let (mut stable_samples, mut startup_samples) = (Vec::new(), Vec::new());
     let mut memory = 0;
     for (agent, at, report) in present {
-        let earlier = before.iter().find(|(id, ..)| id == agent);
-        let (Some(now), Some((_, since, Some(then)))) = (report, earlier) else {
+        let previous = before.iter().find(|(id, ..)| id == agent);
+        let (Some(now), Some((_, since, Some(previous_report)))) = (report, previous) else {
             load.complete = false;
             continue;
         };
         let seconds = (*at - *since).as_secs_f64().max(0.001);
-        let none = AppTraffic::default();
-        let traffic = |of: &UsageReport| of.traffic.get(app).cloned();
-        let (new, old) = (traffic(now).unwrap_or_default(), traffic(then).unwrap_or(none));
+        let no_traffic = AppTraffic::default();
+        let traffic = |usage: &UsageReport| usage.traffic.get(app).cloned();
+        let (new, old) =
+            (traffic(now).unwrap_or_default(), traffic(previous_report).unwrap_or(no_traffic));
         load.busy |= new.open > 0 || new.begun != old.begun;
         let (responses, ms) =
             (new.requests.checked_sub(old.requests), new.total_ms.checked_sub(old.total_ms));
@@ -83,20 +84,20 @@ pub(super) fn load(
         waited_ms += ms as f64;
         for task in now.tasks.iter().filter(|task| task.app == *app) {
             memory += task.memory_bytes;
-            let old = then.tasks.iter().find(|old| old.id == task.id);
+            let old = previous_report.tasks.iter().find(|old| old.id == task.id);
             let busy = old.and_then(|old| task.busy_ms.checked_sub(old.busy_ms));
             let cores_milli = busy.unwrap_or(0) as f64 / seconds;
             match tasks.get(&task.id) {
-                Some(true) => settled.push(cores_milli),
-                _ => fresh.push(cores_milli),
+                Some(true) => stable_samples.push(cores_milli),
+                _ => startup_samples.push(cores_milli),
             }
         }
     }
     // Cap the CPU usage of new tasks at the average of the others.
-    let usual = settled.iter().sum::<f64>() / settled.len().max(1) as f64;
-    let used = settled
+    let mean = stable_samples.iter().sum::<f64>() / stable_samples.len().max(1) as f64;
+    let used = stable_samples
         .iter()
-        .chain(fresh.iter().map(|sample| if *sample > usual { &usual } else { sample }));
+        .chain(startup_samples.iter().map(|sample| if *sample > mean { &mean } else { sample }));
     if let Some(record) = state.apps.get(app) {
         let allocated = record.app.resources;
         load.cpu_percent = percent(used.sum(), allocated.cpus_milli);
@@ -136,8 +137,8 @@ mod tests {
                 TaskUsage { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
             let waiting = AppTraffic { in_flight_ms: Some(8 * ms), ..AppTraffic::default() };
             let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
-            let measured = UsageReport { tasks, traffic, ..UsageReport::default() };
-            [(AgentId::new(agent), started_at + Duration::from_millis(ms), Some(measured))]
+            let report = UsageReport { tasks, traffic, ..UsageReport::default() };
+            [(AgentId::new(agent), started_at + Duration::from_millis(ms), Some(report))]
         };
         load(&state, now, &app, &after(1000), &after(2000))
     }

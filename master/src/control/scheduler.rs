@@ -61,7 +61,7 @@ fn schedule(control: &Control, round: u64) -> SchedulePass {
             scheduler::without_reserved(state, scheduler::of_reachable_agents(state, offers));
         let offers = scheduler::enrich_offers(state, offers, &demands);
         let placement = scheduler::place(&offers, &demands, &Policy { port_seed: round });
-        let needs = demands
+        let requirements = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
@@ -72,7 +72,7 @@ fn schedule(control: &Control, round: u64) -> SchedulePass {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         };
-        SchedulePass { placement, needs, next_ms }
+        SchedulePass { placement, needs: requirements, next_ms }
     })
 }
 
@@ -81,7 +81,7 @@ fn schedule(control: &Control, round: u64) -> SchedulePass {
 async fn assign(
     control: &Control,
     decisions: Vec<InstancePlacement>,
-    needs: &BTreeMap<InstanceId, Resources>,
+    requirements: &BTreeMap<InstanceId, Resources>,
 ) -> Option<Duration> {
     if decisions.is_empty() {
         return None;
@@ -97,7 +97,7 @@ async fn assign(
                 }
             }
             for placed in decisions {
-                let resources = needs.get(&placed.instance_id).copied().unwrap_or_default();
+                let resources = requirements.get(&placed.instance_id).copied().unwrap_or_default();
                 let (ports, devices) = (placed.ports, placed.devices);
                 let pending = Pending { index: committed.index, resources, ports, devices };
                 control.offers.record_placement(&placed.agent_id, pending);

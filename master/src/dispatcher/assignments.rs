@@ -31,7 +31,7 @@ impl SentAssignments {
         is_led_to: impl Fn(&TaskId) -> bool,
     ) -> Option<AssignmentSet> {
         let mut tasks = BTreeMap::new();
-        let mut put: Vec<Assignment> = Vec::new();
+        let mut upserts: Vec<Assignment> = Vec::new();
         let mut reported = BTreeMap::new();
         for instance in state.instances.values() {
             let Some(task) = &instance.task else { continue };
@@ -61,7 +61,7 @@ impl SentAssignments {
                 for image in images.chain(assignment.spec.image.as_mut()) {
                     image.digests = state.image_digests(&image.reference);
                 }
-                put.push(assignment);
+                upserts.push(assignment);
                 if task.last_sequence > 0 {
                     reported.insert(task.id.clone(), task.last_sequence);
                 }
@@ -70,17 +70,17 @@ impl SentAssignments {
         }
         let remove: Vec<TaskId> =
             self.tasks.keys().filter(|id| !tasks.contains_key(*id)).cloned().collect();
-        if self.generation.is_some() && put.is_empty() && remove.is_empty() {
+        if self.generation.is_some() && upserts.is_empty() && remove.is_empty() {
             return None;
         }
         let base = self.generation;
         self.generation = Some(state.applied_index);
         self.tasks = tasks;
-        let secrets = secrets(state, &put, vault);
+        let secrets = secrets(state, &upserts, vault);
         Some(AssignmentSet {
             generation: state.applied_index,
             base,
-            put,
+            put: upserts,
             remove,
             secrets,
             reported,
@@ -88,11 +88,11 @@ impl SentAssignments {
     }
 }
 
-/// Decrypts the secrets that the tasks in `put` use. Missing or undecryptable secrets are omitted,
+/// Decrypts the secrets that the tasks in `assignments` use. Missing or undecryptable secrets are omitted,
 /// so that the agent reports an error for the task instead of starting it with an empty value.
-fn secrets(state: &State, put: &[Assignment], vault: &Vault) -> BTreeMap<String, Secret> {
+fn secrets(state: &State, assignments: &[Assignment], vault: &Vault) -> BTreeMap<String, Secret> {
     let mut values = BTreeMap::new();
-    let running = put.iter().filter(|assignment| assignment.run);
+    let running = assignments.iter().filter(|assignment| assignment.run);
     for source in running.flat_map(|a| a.spec.all_secrets()).map(|secret| &secret.source) {
         if values.contains_key(source) {
             continue;

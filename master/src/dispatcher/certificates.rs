@@ -85,11 +85,11 @@ impl Sources {
             }
         }
         let version = |name: &str| state.secrets.get(name).map(|secret| secret.version);
-        let of_host = |(host, secret_name): (&String, &Option<String>)| match secret_name {
+        let version_of = |(host, secret_name): (&String, &Option<String>)| match secret_name {
             Some(secret_name) => version(secret_name),
             None => version(&acme_certificate_secret(host)),
         };
-        let mut versions: Vec<Option<u64>> = hosts.iter().map(of_host).collect();
+        let mut versions: Vec<Option<u64>> = hosts.iter().map(version_of).collect();
         versions.push(version(HTTPS_CA_SECRET));
         let names = table.nodes.iter().flat_map(|node| names_of(&node.name, [node.ip]));
         let nodes = if state.users.is_empty() { Vec::new() } else { names.collect() };
@@ -158,7 +158,7 @@ impl CertificateCache {
         secret: Option<&str>,
     ) -> Result<(Origin, Secret), CertificateError> {
         let open = |name: &str| dispatcher.store.read(|state| dispatcher.vault.open(state, name));
-        let found = match secret {
+        let result = match secret {
             Some(name) => match open(name) {
                 Ok(Some(certificate)) => Ok((Origin::Secret(name.to_string()), certificate)),
                 Ok(None) => Err(CertificateError::NoSecret(name.to_string())),
@@ -175,8 +175,8 @@ impl CertificateCache {
                 Err(error) => Err(error.into()),
             },
         };
-        match found {
-            Ok(found) => Ok(found),
+        match result {
+            Ok(result) => Ok(result),
             Err(error) => {
                 tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
                 Ok((Origin::Cluster, self.issue(dispatcher, host, &[host.to_string()]).await?))
@@ -193,12 +193,12 @@ impl CertificateCache {
     ) -> Result<Secret, CertificateError> {
         let (version, ca) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
         let now_ms = dispatcher.store.now().0;
-        let fresh = |entry: &&Issued| {
+        let is_fresh = |entry: &&Issued| {
             entry.ca_version == version
                 && entry.names == names
                 && now_ms.saturating_sub(entry.at_ms) < RENEW_AFTER_MS
         };
-        if let Some(issued) = self.issued.get(host).filter(fresh) {
+        if let Some(issued) = self.issued.get(host).filter(is_fresh) {
             return Ok(issued.certificate.clone());
         }
         let seconds = i64::try_from(now_ms / 1000).unwrap_or_default();

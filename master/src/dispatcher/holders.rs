@@ -14,15 +14,16 @@ pub(super) fn of(
     digest: Option<&str>,
 ) -> Vec<NodeObservation> {
     let agents = dispatcher.holders.of(reference, digest, requester);
-    let seen_at = |agent_id: &AgentId| {
+    let observed_address = |agent_id: &AgentId| {
         let sessions = dispatcher.sessions();
         let connection = sessions.get(agent_id).and_then(|session| session.link.connection());
         connection.map(|connection| canonical(connection.remote_address()))
     };
-    let requester_is_local = seen_at(requester).is_some_and(|address| address.ip().is_loopback());
+    let requester_is_local =
+        observed_address(requester).is_some_and(|address| address.ip().is_loopback());
     let located: Vec<(NodeId, SocketAddr)> = agents
         .iter()
-        .filter_map(|agent_id| Some((NodeId::new(agent_id.as_str()), seen_at(agent_id)?)))
+        .filter_map(|agent_id| Some((NodeId::new(agent_id.as_str()), observed_address(agent_id)?)))
         .collect();
     dispatcher.store.read(|state| {
         let holder = |(node_id, address): (NodeId, SocketAddr)| {

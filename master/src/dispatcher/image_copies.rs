@@ -24,8 +24,8 @@ impl Dispatcher {
             loop {
                 sleep(PASS_INTERVAL).await;
                 failures.retain(|_, (at, _): &mut (Instant, String)| at.elapsed() < RETRY_INTERVAL);
-                let single = self.copy_pass(&mut failures).await;
-                *self.single_copies.lock().unwrap_or_else(PoisonError::into_inner) = single;
+                let unreplicated = self.copy_pass(&mut failures).await;
+                *self.single_copies.lock().unwrap_or_else(PoisonError::into_inner) = unreplicated;
             }
         };
         stop.run_until_cancelled(passes).await;
@@ -38,7 +38,7 @@ impl Dispatcher {
         failures: &mut BTreeMap<(String, AgentId), (Instant, String)>,
     ) -> Vec<(String, String)> {
         let agents = self.connected();
-        let mut single = Vec::new();
+        let mut unreplicated = Vec::new();
         for (reference, digests) in self.store.read(|state| loaded_images(state, agents.len())) {
             let [holder] = &self.holders.of_digests(&reference, &digests)[..] else { continue };
             let mut error = None;
@@ -54,9 +54,9 @@ impl Dispatcher {
                     break;
                 }
             }
-            single.extend(error.map(|error| (reference, error)));
+            unreplicated.extend(error.map(|error| (reference, error)));
         }
-        single
+        unreplicated
     }
 
     async fn fetch_image(

@@ -60,8 +60,7 @@ pub(super) async fn grant(
         let is_reachable =
             || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
         if dispatcher.prover.prove().await && is_reachable() {
-            let lease =
-                Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS });
+            let lease = Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS });
             if outbox.send(lease).await.is_err() {
                 return;
             }
@@ -160,14 +159,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_proof_only_covers_earlier_requests() {
-        let counted = Arc::new(Counted { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
-        let prover = Arc::new(Prover::new(counted.clone()));
+        let counter = Arc::new(Counted { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
+        let prover = Arc::new(Prover::new(counter.clone()));
         let request_proof = || {
             let prover = prover.clone();
             tokio::spawn(async move { prover.prove().await })
         };
         let first = request_proof();
-        while counted.proofs.load(Ordering::SeqCst) < 1 {
+        while counter.proofs.load(Ordering::SeqCst) < 1 {
             tokio::task::yield_now().await;
         }
         // These requests arrive during the first confirmation, so its result is not valid for them.
@@ -175,11 +174,11 @@ mod tests {
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        counted.gate.add_permits(2);
+        counter.gate.add_permits(2);
         assert!(first.await.expect("ends"));
         for other in others {
             assert!(other.await.expect("ends"));
         }
-        assert_eq!(counted.proofs.load(Ordering::SeqCst), 2);
+        assert_eq!(counter.proofs.load(Ordering::SeqCst), 2);
     }
 }

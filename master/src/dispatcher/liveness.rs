@@ -51,43 +51,45 @@ impl Dispatcher {
     pub async fn watch(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
         let mut sessions = self.changed.subscribe();
         let mut watched: BTreeMap<AgentId, AgentLiveness> = BTreeMap::new();
-        let mut inquiries = JoinSet::new();
+        let mut probes = JoinSet::new();
         let mut retry = None;
         // Agents that no node could reach, each with its incarnation at that time.
-        let mut missed: BTreeMap<AgentId, u64> = BTreeMap::new();
+        let mut dropouts: BTreeMap<AgentId, u64> = BTreeMap::new();
         self.poll_sessions(&mut watched, Instant::now());
-        for of in watched.values_mut().filter(|of| of.disconnected_at.is_some()) {
-            of.last_contact =
-                of.last_contact.checked_sub(ELECTION_SILENCE).unwrap_or(of.last_contact);
+        for liveness in watched.values_mut().filter(|liveness| liveness.disconnected_at.is_some()) {
+            liveness.last_contact = liveness
+                .last_contact
+                .checked_sub(ELECTION_SILENCE)
+                .unwrap_or(liveness.last_contact);
         }
         loop {
             sessions.mark_unchanged();
             let now = Instant::now();
             self.poll_sessions(&mut watched, now);
-            self.record_dropouts(&mut missed, &watched).await;
-            let chosen = self.store.read(|state| state.settings.dropout_tolerance_ms);
-            let timeout = timeout.max(Duration::from_millis(chosen.unwrap_or_default()));
-            let mut settled = true;
+            self.record_dropouts(&mut dropouts, &watched).await;
+            let tolerance_ms = self.store.read(|state| state.settings.dropout_tolerance_ms);
+            let timeout = timeout.max(Duration::from_millis(tolerance_ms.unwrap_or_default()));
+            let mut committed = true;
             for agent_id in overdue(&watched, timeout, now) {
-                settled &= self.set_reachable(&agent_id, false).await;
+                committed &= self.set_reachable(&agent_id, false).await;
             }
             // An agent may have reconnected while it was being marked unreachable.
             for agent_id in self.reconnected_agents() {
-                settled &= self.set_reachable(&agent_id, true).await;
+                committed &= self.set_reachable(&agent_id, true).await;
             }
-            if !settled {
+            if !committed {
                 retry = Some(now + RETRY_DELAY);
             }
             for agent_id in suspects(&mut watched, now) {
                 let dispatcher = self.clone();
-                inquiries.spawn(async move {
-                    let verdict = dispatcher.probe_agent(&agent_id).await;
-                    (agent_id, verdict)
+                probes.spawn(async move {
+                    let reachability = dispatcher.probe_agent(&agent_id).await;
+                    (agent_id, reachability)
                 });
             }
             // A master whose only agent is local does not need to poll.
-            let others = watched.keys().any(|id| !self.is_own(id));
-            let next = others.then(|| now + POLL_INTERVAL);
+            let has_remote_agents = watched.keys().any(|id| !self.is_own(id));
+            let next = has_remote_agents.then(|| now + POLL_INTERVAL);
             let next =
                 next.into_iter().chain(due(&watched, timeout, now)).chain(retry.take()).min();
             let pause = async {
@@ -99,8 +101,8 @@ impl Dispatcher {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = sessions.changed() => if changed.is_err() { return },
-                Some(finished) = inquiries.join_next() => if let Ok((agent_id, verdict)) = finished {
-                    self.handle_probe_result(&agent_id, verdict, &mut watched, &mut missed).await;
+                Some(finished) = probes.join_next() => if let Ok((agent_id, reachability)) = finished {
+                    self.handle_probe_result(&agent_id, reachability, &mut watched, &mut dropouts).await;
                 },
                 () = pause => {}
             }
@@ -119,31 +121,31 @@ impl Dispatcher {
         for id in expected {
             let session = sessions.get(&id);
             let packets = session.map(super::Session::packets);
-            let fresh = AgentLiveness {
+            let initial = AgentLiveness {
                 last_contact: now,
                 packets: packets.unwrap_or_default(),
                 disconnected_at: None,
                 next_probe_at: None,
                 probing: false,
             };
-            let of = watched.entry(id).or_insert(fresh);
+            let liveness = watched.entry(id).or_insert(initial);
             match packets {
                 Some(packets) => {
-                    if of.disconnected_at.take().is_some() || packets != of.packets {
-                        (of.last_contact, of.packets) = (now, packets);
+                    if liveness.disconnected_at.take().is_some() || packets != liveness.packets {
+                        (liveness.last_contact, liveness.packets) = (now, packets);
                     }
                 }
                 None => {
-                    of.disconnected_at.get_or_insert(now);
+                    liveness.disconnected_at.get_or_insert(now);
                 }
             }
         }
         drop(sessions);
-        let left = self.left();
-        for (id, of) in watched.iter_mut() {
-            if of.disconnected_at.is_some() && left.contains(id) {
+        let departed = self.left();
+        for (id, liveness) in watched.iter_mut() {
+            if liveness.disconnected_at.is_some() && departed.contains(id) {
                 // The agent closed its session cleanly, so it needs no probe.
-                of.last_contact = now;
+                liveness.last_contact = now;
             }
         }
     }
@@ -152,40 +154,43 @@ impl Dispatcher {
     async fn handle_probe_result(
         &self,
         agent_id: &AgentId,
-        verdict: Reachability,
+        reachability: Reachability,
         watched: &mut BTreeMap<AgentId, AgentLiveness>,
-        missed: &mut BTreeMap<AgentId, u64>,
+        dropouts: &mut BTreeMap<AgentId, u64>,
     ) {
-        let Some(of) = watched.get_mut(agent_id) else { return };
-        of.probing = false;
-        let silent = of.last_contact.elapsed();
+        let Some(liveness) = watched.get_mut(agent_id) else { return };
+        liveness.probing = false;
+        let since_contact = liveness.last_contact.elapsed();
         let packets = self.sessions().get(agent_id).map(super::Session::packets);
-        if silent < SUSPECT_AFTER || packets.is_some_and(|packets| packets != of.packets) {
+        if since_contact < SUSPECT_AFTER
+            || packets.is_some_and(|packets| packets != liveness.packets)
+        {
             return;
         }
-        let is_down = match verdict {
+        let is_down = match reachability {
             Reachability::Alive => {
-                of.next_probe_at = Some(Instant::now() + PROBE_TTL);
+                liveness.next_probe_at = Some(Instant::now() + PROBE_TTL);
                 false
             }
             Reachability::Down => true,
             Reachability::Unconfirmed => {
                 // Without other nodes to help, the probe returns immediately, so delay the next
                 // probe.
-                of.next_probe_at = Some(Instant::now() + POLL_INTERVAL);
-                silent >= UNCONFIRMED_TIMEOUT
+                liveness.next_probe_at = Some(Instant::now() + POLL_INTERVAL);
+                since_contact >= UNCONFIRMED_TIMEOUT
             }
         };
-        if verdict != Reachability::Alive
+        if reachability != Reachability::Alive
             && let Some(incarnation) = self.incarnation(agent_id)
         {
-            missed.insert(agent_id.clone(), incarnation);
+            dropouts.insert(agent_id.clone(), incarnation);
         }
         let now = self.store.now();
         let tolerance = self.store.read(|state| state.dropout_tolerance_ms(agent_id, now));
         let tolerance = Duration::from_millis(tolerance);
-        if is_down && silent < tolerance {
-            of.next_probe_at = Some(Instant::now() + (tolerance - silent).min(PROBE_TTL));
+        if is_down && since_contact < tolerance {
+            liveness.next_probe_at =
+                Some(Instant::now() + (tolerance - since_contact).min(PROBE_TTL));
         } else if is_down {
             // Drop the session first, because an open session marks its agent as reachable.
             self.drop_session(agent_id);
@@ -201,17 +206,17 @@ impl Dispatcher {
     /// network, not its power.
     async fn record_dropouts(
         &self,
-        missed: &mut BTreeMap<AgentId, u64>,
+        dropouts: &mut BTreeMap<AgentId, u64>,
         watched: &BTreeMap<AgentId, AgentLiveness>,
     ) {
-        let is_back = |of: &AgentLiveness| {
-            of.disconnected_at.is_none() && of.last_contact.elapsed() < SUSPECT_AFTER
+        let is_back = |liveness: &AgentLiveness| {
+            liveness.disconnected_at.is_none() && liveness.last_contact.elapsed() < SUSPECT_AFTER
         };
-        let back: BTreeMap<_, _>;
-        (back, *missed) = std::mem::take(missed)
+        let recovered: BTreeMap<_, _>;
+        (recovered, *dropouts) = std::mem::take(dropouts)
             .into_iter()
             .partition(|(id, _)| watched.get(id).is_some_and(is_back));
-        for (agent_id, incarnation) in back {
+        for (agent_id, incarnation) in recovered {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
             if recordable && self.incarnation(&agent_id) == Some(incarnation) {
                 let command = Command::RecordDropout { agent_id: agent_id.clone() };
@@ -257,9 +262,10 @@ fn overdue(
     timeout: Duration,
     now: Instant,
 ) -> Vec<AgentId> {
-    let overdue =
-        |of: &AgentLiveness| of.disconnected_at.is_some_and(|since| since + timeout <= now);
-    watched.iter().filter(|(_, of)| overdue(of)).map(|(id, _)| id.clone()).collect()
+    let overdue = |liveness: &AgentLiveness| {
+        liveness.disconnected_at.is_some_and(|since| since + timeout <= now)
+    };
+    watched.iter().filter(|(_, liveness)| overdue(liveness)).map(|(id, _)| id.clone()).collect()
 }
 
 /// Returns the next time at which a disconnected agent is due for a probe or times out.
@@ -268,19 +274,20 @@ fn due(
     timeout: Duration,
     now: Instant,
 ) -> Option<Instant> {
-    let deadlines =
-        |of: &AgentLiveness| Some([of.disconnected_at? + timeout, of.last_contact + SUSPECT_AFTER]);
+    let deadlines = |liveness: &AgentLiveness| {
+        Some([liveness.disconnected_at? + timeout, liveness.last_contact + SUSPECT_AFTER])
+    };
     watched.values().filter_map(deadlines).flatten().filter(|at| *at > now).min()
 }
 
 /// Returns the agents that are due for a probe, and marks them as being probed.
 fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec<AgentId> {
     let mut suspects = Vec::new();
-    for (id, of) in watched.iter_mut() {
-        let silent = now.duration_since(of.last_contact) >= SUSPECT_AFTER;
-        let vouched = of.next_probe_at.is_some_and(|until| now < until);
-        if silent && !vouched && !of.probing {
-            of.probing = true;
+    for (id, liveness) in watched.iter_mut() {
+        let is_silent = now.duration_since(liveness.last_contact) >= SUSPECT_AFTER;
+        let vouched = liveness.next_probe_at.is_some_and(|until| now < until);
+        if is_silent && !vouched && !liveness.probing {
+            liveness.probing = true;
             suspects.push(id.clone());
         }
     }

@@ -183,16 +183,16 @@ impl Dispatcher {
     /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
     /// timeout, because some may never respond.
     pub async fn publish_challenge(&self, proof: AcmeChallenge) {
-        let mut followed = self.applied_tables.subscribe();
+        let mut applied_tables = self.applied_tables.subscribe();
         self.acme_challenge.send_replace(Some(proof.clone()));
         let all = async {
             loop {
-                let slowest = followed.borrow_and_update().values().min().copied();
+                let slowest = applied_tables.borrow_and_update().values().min().copied();
                 let number = self.services.number_with(&proof);
                 if number.is_some_and(|number| slowest.is_some_and(|slowest| slowest >= number)) {
                     return;
                 }
-                if followed.changed().await.is_err() {
+                if applied_tables.changed().await.is_err() {
                     return;
                 }
             }
@@ -225,7 +225,7 @@ impl Dispatcher {
 
     /// Ends every session after this master has lost leadership, so that agents reconnect to the
     /// new leader. Log, exec and image streams on their connections run to completion.
-    pub fn end_all_sessions(&self) {
+    pub fn close_all_sessions(&self) {
         for session in self.sessions().values() {
             session.dismissed.cancel();
         }
@@ -265,7 +265,7 @@ impl Dispatcher {
 
     fn not_leader_message(&self, peer: Option<&NodeId>) -> ToAgent {
         let leader = self.leadership.borrow().leader.clone();
-        let masters = peer.map(|peer| self.directory.gossip_of_masters(peer));
+        let masters = peer.map(|peer| self.directory.master_gossip(peer));
         ToAgent::NotLeading { leader, masters: masters.unwrap_or_default() }
     }
 

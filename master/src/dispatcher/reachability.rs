@@ -66,21 +66,21 @@ impl Dispatcher {
         let probes =
             neighbours.into_iter().map(|neighbour| self.probe_via(neighbour, target.as_ref()));
         let (direct, neighbours) = tokio::join!(direct, join_all(probes));
-        let verdict = combine_probes(direct, &neighbours);
-        tracing::info!(%agent_id, ?direct, ?neighbours, ?verdict, "probed unresponsive agent");
-        verdict
+        let reachability = combine_probes(direct, &neighbours);
+        tracing::info!(%agent_id, ?direct, ?neighbours, ?reachability, "probed unresponsive agent");
+        reachability
     }
 
     /// Returns connected agents on hosts other than the silent agent's and this one.
-    fn neighbours(&self, silent: &AgentId, observation: &NodeObservation) -> Vec<AgentId> {
+    fn neighbours(&self, suspect: &AgentId, observation: &NodeObservation) -> Vec<AgentId> {
         let is_other_host = |id: &AgentId| {
             let node_id = NodeId::new(id.as_str());
             let local = self.node_id.as_ref().is_some_and(|local| *local == node_id);
             let addresses = self.directory.addresses(&node_id);
-            let same = addresses.first().is_some_and(|a| {
-                observation.addresses.first().is_some_and(|silent| silent.ip() == a.ip())
+            let same_host = addresses.first().is_some_and(|a| {
+                observation.addresses.first().is_some_and(|suspect| suspect.ip() == a.ip())
             });
-            id != silent && !local && !same
+            id != suspect && !local && !same_host
         };
         let sessions = self.sessions();
         sessions.keys().filter(|id| is_other_host(id)).take(NEIGHBOURS_MAX).cloned().collect()
@@ -121,8 +121,8 @@ mod tests {
             (Silent, vec![Unknown], Reachability::Unconfirmed),
             (Unknown, vec![], Reachability::Unconfirmed),
         ];
-        for (direct, neighbours, want) in rows {
-            assert_eq!(combine_probes(direct, &neighbours), want, "{direct:?} {neighbours:?}");
+        for (direct, neighbours, expected) in rows {
+            assert_eq!(combine_probes(direct, &neighbours), expected, "{direct:?} {neighbours:?}");
         }
     }
 }

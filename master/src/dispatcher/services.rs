@@ -79,10 +79,10 @@ impl ServiceFeed {
         let (before, last, mut draining) = match latest.take() {
             Some(cached) if now < cached.valid_until => {
                 let stale = cached.index != state.applied_index || cached.table.proof != proof;
-                let again = if stale { Some(cached.valid_until) } else { cached.due };
+                let recheck_at = if stale { Some(cached.valid_until) } else { cached.due };
                 let (table, number) = (cached.table.clone(), cached.number);
                 *latest = Some(cached);
-                return CurrentTable { table, number, recheck_at: again, stale };
+                return CurrentTable { table, number, recheck_at, stale };
             }
             Some(cached) => (cached.table, cached.number, cached.draining),
             None => <_>::default(),

@@ -62,7 +62,7 @@ struct GatewayGuard<'a>(&'a Dispatcher, &'a AgentId);
 
 impl Drop for GatewayGuard<'_> {
     fn drop(&mut self) {
-        self.0.applied_tables.send_modify(|followed| _ = followed.remove(self.1));
+        self.0.applied_tables.send_modify(|tables| _ = tables.remove(self.1));
     }
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, line);
     let _followed = (gateway == GatewayKind::Proxy).then(|| {
-        dispatcher.applied_tables.send_modify(|followed| _ = followed.insert(agent_id.clone(), 0));
+        dispatcher.applied_tables.send_modify(|tables| _ = tables.insert(agent_id.clone(), 0));
         GatewayGuard(dispatcher, agent_id)
     });
     let (outbox, inbox) = mpsc::channel(OUTBOX_FRAMES_MAX);
@@ -197,12 +197,12 @@ async fn send_updates(
     let mut sent_members = None;
     let mut sent_services: Option<Arc<ServiceTable>> = None;
     let mut sent_certificates: Option<Arc<BTreeMap<String, Secret>>> = None;
-    let mut followed = dispatcher.applied_tables.subscribe();
+    let mut applied_tables = dispatcher.applied_tables.subscribe();
     let mut proof = dispatcher.acme_challenge.subscribe();
     loop {
         changes.mark_unchanged();
         addresses.mark_unchanged();
-        let masters = dispatcher.directory.gossip_of_masters(&node_id);
+        let masters = dispatcher.directory.master_gossip(&node_id);
         if masters != sent_masters {
             frame::write_chunked(&mut send, &ToAgent::Masters(masters.clone())).await?;
             sent_masters = masters;
@@ -231,7 +231,7 @@ async fn send_updates(
             dispatcher.services.table(state, &sent_masters, node_id, current_proof, time)
         });
         // A task is stopped only after every gateway has stopped routing to it.
-        let slowest = followed.borrow_and_update().values().min().copied();
+        let slowest = applied_tables.borrow_and_update().values().min().copied();
         let (set, look_again) = {
             let led_until = Cell::new(present.recheck_at);
             let is_led_to = |task: &TaskId| {
@@ -285,7 +285,7 @@ async fn send_updates(
         tokio::select! {
             () = dismissed.cancelled() => return Ok(()),
             () = sleep_until(look_again), if look_again.is_some() => {}
-            Ok(()) = followed.changed(), if look_again.is_some() => {}
+            Ok(()) = applied_tables.changed(), if look_again.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             changed = addresses.changed() => if changed.is_err() { return Ok(()) },
             Ok(()) = proof.changed() => {}

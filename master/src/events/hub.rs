@@ -72,13 +72,13 @@ impl Hub {
     }
 
     /// Opens a stream for the client at `remote` and publishes an attach event, which is the first
-    /// event that the client receives. `cut` is cancelled if the client falls
+    /// event that the client receives. `disconnect` is cancelled if the client falls
     /// [`EVENTS_BUFFERED_MAX`] events behind. Returns `None` if there are too many streams.
     pub fn attach(
         self: &Arc<Self>,
         remote: String,
         filter: EventFilter,
-        cut: CancellationToken,
+        disconnect: CancellationToken,
     ) -> Option<Stream> {
         let mut inner = self.lock();
         let streams =
@@ -86,7 +86,7 @@ impl Hub {
         if streams >= STREAMS_MAX {
             return None;
         }
-        let (number, receiver) = inner.add_listener(filter, Some(cut));
+        let (number, receiver) = inner.add_listener(filter, Some(disconnect));
         let body = EventBody::StreamAttached { remote_address: remote.clone() };
         inner.broadcast(&Arc::new(Notice::of(body, self.now())));
         Some(Stream { hub: self.clone(), number, receiver, remote: Some(remote) })
@@ -111,7 +111,7 @@ impl Hub {
     pub(super) fn close_streams(&self) {
         let mut inner = self.lock();
         inner.listeners.retain(|_, listener| {
-            listener.disconnect.as_ref().inspect(|cut| cut.cancel()).is_none()
+            listener.disconnect.as_ref().inspect(|disconnect| disconnect.cancel()).is_none()
         });
     }
 
@@ -130,12 +130,12 @@ impl Inner {
     fn add_listener(
         &mut self,
         filter: EventFilter,
-        cut: Option<CancellationToken>,
+        disconnect: Option<CancellationToken>,
     ) -> (u64, mpsc::Receiver<Arc<Notice>>) {
         let (sender, receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
         let number = self.next;
         self.next += 1;
-        self.listeners.insert(number, Listener { sender, filter, disconnect: cut });
+        self.listeners.insert(number, Listener { sender, filter, disconnect });
         (number, receiver)
     }
 
@@ -146,9 +146,9 @@ impl Inner {
             }
             match (listener.sender.try_send(notice.clone()), &listener.disconnect) {
                 (Ok(()), _) => true,
-                (Err(TrySendError::Full(_)), Some(cut)) => {
+                (Err(TrySendError::Full(_)), Some(disconnect)) => {
                     tracing::info!("closing event stream: client is too slow");
-                    cut.cancel();
+                    disconnect.cancel();
                     false
                 }
                 (Err(TrySendError::Full(_)), None) => {
@@ -210,13 +210,13 @@ mod tests {
         hub.publish(note(1));
         let second = attach("b");
         drop(second);
-        for want in [
+        for expected in [
             "event_stream_attached a",
             "app_terminated_event /1",
             "event_stream_attached b",
             "event_stream_detached b",
         ] {
-            assert_eq!(next_event(&mut first).await, want);
+            assert_eq!(next_event(&mut first).await, expected);
         }
     }
 
@@ -234,20 +234,20 @@ mod tests {
     #[tokio::test]
     async fn a_slow_stream_is_closed_and_a_slow_callback_drops_events() {
         let hub = Arc::new(hub());
-        let cut = CancellationToken::new();
+        let disconnect = CancellationToken::new();
         let mut callback = hub.listen();
-        let mut slow = hub.attach("a".into(), EventFilter::default(), cut.clone()).unwrap();
+        let mut slow = hub.attach("a".into(), EventFilter::default(), disconnect.clone()).unwrap();
         for number in 1..EVENTS_BUFFERED_MAX {
             hub.publish(note(number));
         }
-        assert!(!cut.is_cancelled());
+        assert!(!disconnect.is_cancelled());
         hub.publish(note(0));
-        assert!(cut.is_cancelled());
-        let mut read = 0;
+        assert!(disconnect.is_cancelled());
+        let mut received = 0;
         while slow.next().await.is_some() {
-            read += 1;
+            received += 1;
         }
-        assert_eq!(read, EVENTS_BUFFERED_MAX);
+        assert_eq!(received, EVENTS_BUFFERED_MAX);
         for _ in 0..EVENTS_BUFFERED_MAX {
             callback.next().await.unwrap();
         }

@@ -46,12 +46,12 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
 
 /// Publishes the event that this master became the leader. `master` is the `host:port` of its API.
 pub fn announce_leader(hub: &Hub, store: &Store, master: &str) {
-    let (framework_id, fresh) = store.read(|state| {
+    let (framework_id, is_new) = store.read(|state| {
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id.clone());
         (cluster.unwrap_or_default(), state.agents.is_empty())
     });
     let master = master.to_string();
-    hub.publish(if fresh {
+    hub.publish(if is_new {
         EventBody::SchedulerRegistered { framework_id, master }
     } else {
         EventBody::SchedulerReregistered { framework_id, master }

@@ -230,12 +230,12 @@ impl Translator {
             let TaskContainer { status, .. } = container;
             let id = task.id.of_container(&status.name).filter(|_| changed.contains(&status.name));
             let Some(id) = id else { continue };
-            let of_pod = status_update(instance, task);
+            let pod_update = status_update(instance, task);
             self.emit(EventBody::StatusUpdate(Box::new(StatusUpdateJson {
                 task_id: id.0,
                 task_status: status.state.as_str(),
                 message: status.message.clone(),
-                ..of_pod
+                ..pod_update
             })));
         }
     }
@@ -368,8 +368,12 @@ fn unhealthy_kill(instance: &Instance, task: &Task) -> EventBody {
 
 /// Returns the event for a request on one app or pod. Marathon has no such event for a restart or
 /// for the removal of an app.
-fn requested(by: &Requester, change: &AppChange, deployment: &Deployment) -> Option<EventBody> {
-    let Requester { client_ip, uri, .. } = by.clone();
+fn requested(
+    requester: &Requester,
+    change: &AppChange,
+    deployment: &Deployment,
+) -> Option<EventBody> {
+    let Requester { client_ip, uri, .. } = requester.clone();
     Some(match change {
         AppChange::Create(app) if app.pod.is_some() => EventBody::PodCreated { client_ip, uri },
         AppChange::Update(app) if app.pod.is_some() => EventBody::PodUpdated { client_ip, uri },
@@ -401,10 +405,10 @@ pub(crate) fn group_of(apps: &[AppId]) -> String {
     let mut path: Vec<&str> = first.segments().collect();
     path.pop();
     for other in others {
-        let mut theirs: Vec<&str> = other.segments().collect();
-        theirs.pop();
-        let common = path.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
-        path.truncate(common);
+        let mut other_segments: Vec<&str> = other.segments().collect();
+        other_segments.pop();
+        let common_len = path.iter().zip(&other_segments).take_while(|(a, b)| a == b).count();
+        path.truncate(common_len);
     }
     format!("/{}", path.join("/"))
 }

@@ -136,12 +136,12 @@ impl Masters for PeerMasters {
     fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
         Box::pin(async move {
             // Hold the lock during the count, so that concurrent callers share the result.
-            let mut counted = self.counted.lock().await;
-            match &*counted {
+            let mut cached = self.counted.lock().await;
+            match &*cached {
                 Some((at, reason)) if at.elapsed() < COUNT_CACHE_TTL => reason.clone(),
                 _ => {
                     let reason = self.count().await;
-                    *counted = Some((Instant::now(), reason.clone()));
+                    *cached = Some((Instant::now(), reason.clone()));
                     reason
                 }
             }

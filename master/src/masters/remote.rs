@@ -28,10 +28,10 @@ impl RemoteMasters {
     pub fn new(endpoint: Arc<Endpoint>, links: Arc<Links>) -> Self {
         let directory = links.directory().clone();
         let (sender, route) = watch::channel(LeaderRoute::Masters(masters(&directory)));
-        let verdict = endpoint.dismissal();
-        tokio::spawn(follow(directory.clone(), verdict.clone(), sender));
+        let dismissal = endpoint.dismissal();
+        tokio::spawn(follow(directory.clone(), dismissal.clone(), sender));
         let resolver = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
-        Self { links, leader_route: route, verdict, _poll_task: resolver }
+        Self { links, leader_route: route, verdict: dismissal, _poll_task: resolver }
     }
 }
 
@@ -58,7 +58,7 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
                 }
             }
         }
-        let again = async {
+        let retry_timer = async {
             match unknown {
                 0 => std::future::pending().await,
                 _ => tokio::time::sleep(RETRY_DELAY).await,
@@ -68,7 +68,7 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
             changed = changes.changed() => if changed.is_err() {
                 return;
             },
-            () = again => {}
+            () = retry_timer => {}
         }
     }
 }
@@ -81,14 +81,14 @@ fn masters(directory: &Directory) -> Vec<NodeId> {
 
 async fn follow(
     directory: Arc<Directory>,
-    mut verdict: watch::Receiver<Option<Dismissal>>,
+    mut dismissal: watch::Receiver<Option<Dismissal>>,
     sender: watch::Sender<LeaderRoute>,
 ) {
     let mut changes = directory.changes();
     loop {
         changes.mark_unchanged();
         // Masters do not serve a node that the cluster has rejected.
-        let parted = verdict.borrow_and_update().is_some();
+        let parted = dismissal.borrow_and_update().is_some();
         let now = LeaderRoute::Masters(if parted { Vec::new() } else { masters(&directory) });
         sender.send_if_modified(|current| {
             let modified = *current != now;
@@ -100,7 +100,7 @@ async fn follow(
             changed = changes.changed() => if changed.is_err() {
                 return;
             },
-            changed = verdict.changed() => if changed.is_err() {
+            changed = dismissal.changed() => if changed.is_err() {
                 return;
             },
         }
@@ -121,12 +121,12 @@ impl Masters for RemoteMasters {
             LeaderRoute::Masters(masters) => masters.len(),
             _ => 0,
         };
-        let verdict = *self.verdict.borrow();
-        let reason = match (verdict, known_masters) {
+        let dismissal = *self.verdict.borrow();
+        let reason = match (dismissal, known_masters) {
             (Some(rejection), _) => rejection.message(),
             (None, 0) => "this node has not discovered a master yet".to_string(),
             (None, 1) => "the only master known to this node is unreachable".to_string(),
-            (None, more) => format!("all {more} masters known to this node are unreachable"),
+            (None, count) => format!("all {count} masters known to this node are unreachable"),
         };
         Box::pin(std::future::ready(reason))
     }

@@ -185,13 +185,13 @@ impl Administration {
             return Ok(NodeId::new(name));
         }
         let matching = names.iter().filter(|(_, node_name)| *node_name == name).map(|(id, _)| id);
-        let mut found: Vec<&NodeId> = matching.collect();
-        if found.is_empty() {
-            found = names.keys().filter(|id| id.as_str().starts_with(name)).collect();
+        let mut candidates: Vec<&NodeId> = matching.collect();
+        if candidates.is_empty() {
+            candidates = names.keys().filter(|id| id.as_str().starts_with(name)).collect();
         }
-        match found.as_slice() {
+        match candidates.as_slice() {
             [] => Err(AdministrationError::Unknown(name.into())),
-            [only] => Ok((*only).clone()),
+            [node_id] => Ok((*node_id).clone()),
             several => Err(AdministrationError::Ambiguous {
                 name: name.into(),
                 candidates: several.iter().map(|id| id.to_string()).collect(),
@@ -269,10 +269,10 @@ impl Administration {
     /// Waits until another master becomes the leader.
     async fn wait_for_new_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
-        let other = leadership.wait_for(|current| {
+        let new_leader = leadership.wait_for(|current| {
             current.leader.as_ref().is_some_and(|leader| *leader != self.node_id)
         });
-        matches!(tokio::time::timeout(NEW_LEADER_TIMEOUT, other).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(NEW_LEADER_TIMEOUT, new_leader).await, Ok(Ok(_)))
     }
 }
 

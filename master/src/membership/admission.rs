@@ -125,8 +125,8 @@ impl Admission {
                 Some(agent) => agent.name.clone(),
                 None => other.name.clone(),
             };
-            let same = |other: &&Node| other.id != node.id && name_of(other) == node.name;
-            let namesakes = state.nodes.values().filter(same).map(|other| NameConflict {
+            let has_same_name = |other: &&Node| other.id != node.id && name_of(other) == node.name;
+            let namesakes = state.nodes.values().filter(has_same_name).map(|other| NameConflict {
                 id: other.id.clone(),
                 connected: other.id == self.node_id || connected.contains(&other.id),
                 unreachable_since: state.unreachable_since.get(&other.id.agent()).copied(),

@@ -10,7 +10,7 @@ use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::command::Command;
 use bramble_core::model::{NodeId, SealedToken};
-use bramble_net::{AuthorityError, ClusterCa, JoinToken, TokenError};
+use bramble_net::{CaError, ClusterCa, JoinToken, TokenError};
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub enum ClusterKeysError {
     #[error("failed to access the cluster's encrypted keys")]
     Vault(#[from] VaultError),
     #[error("invalid cluster CA")]
-    Authority(#[from] AuthorityError),
+    Authority(#[from] CaError),
     #[error("invalid join token in the cluster state")]
     Token(#[from] TokenError),
     #[error("the stored join token is not valid UTF-8")]
@@ -127,16 +127,16 @@ impl Authority {
             let due = cluster.is_some_and(|cluster| cluster.rotation_due);
             (cluster.is_some_and(|cluster| cluster.ca_key.is_some()), due)
         });
-        let settled = match &self.bootstrap_keys {
+        let result = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
             _ if due => self.rotate_keys().await,
             _ => return true,
         };
-        if let Err(error) = &settled {
+        if let Err(error) = &result {
             let error = error as &dyn std::error::Error;
             tracing::warn!(error, "failed to store or rotate the cluster CA, will retry");
         }
-        settled.is_ok()
+        result.is_ok()
     }
 
     /// Creates a join token with a new secret, and an encrypted copy for the state.

@@ -7,8 +7,8 @@
 use bramble_core::model::{Cluster, Node, NodeRole, Time};
 use bramble_host::{DurableError, write_private};
 use bramble_net::{
-    AuthorityError, CertificateError, ClusterCa, Identity, IdentityError, JoinToken, NodeKey,
-    TokenError, cluster_id_of, peer_of,
+    CaError, CertificateError, ClusterCa, Identity, IdentityError, JoinToken, NodeKey, TokenError,
+    cluster_id_of, peer_of,
 };
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub enum BootstrapError {
     #[error("failed to load or create the node identity")]
     Identity(#[from] IdentityError),
     #[error("failed to load or create the cluster CA")]
-    Authority(#[from] AuthorityError),
+    Authority(#[from] CaError),
     #[error("invalid node certificate")]
     Certificate(#[from] CertificateError),
     #[error("failed to parse or create the join token")]
@@ -213,10 +213,10 @@ mod tests {
     fn keys_are_created_once_and_reloaded() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
-        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("finds keys");
-        assert_eq!(first.identity.key.node_id(), again.identity.key.node_id());
-        assert_eq!(token(&first), token(&again));
-        assert_eq!(first.cluster_id, again.cluster_id);
+        let reloaded = Keys::load_or_create(dir.path(), NodeRole::Full).expect("finds keys");
+        assert_eq!(first.identity.key.node_id(), reloaded.identity.key.node_id());
+        assert_eq!(token(&first), token(&reloaded));
+        assert_eq!(first.cluster_id, reloaded.cluster_id);
     }
 
     #[test]
@@ -225,9 +225,9 @@ mod tests {
         let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         let certificate = identity_dir(dir.path()).join("node.crt");
         std::fs::remove_file(certificate).expect("there is a certificate");
-        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("loads");
-        assert_eq!(first.identity.key.node_id(), again.identity.key.node_id());
-        assert_eq!(first.cluster_id, again.cluster_id);
+        let reloaded = Keys::load_or_create(dir.path(), NodeRole::Full).expect("loads");
+        assert_eq!(first.identity.key.node_id(), reloaded.identity.key.node_id());
+        assert_eq!(first.cluster_id, reloaded.cluster_id);
     }
 
     #[test]
@@ -236,7 +236,7 @@ mod tests {
         Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
         let result = Keys::load_or_create(dir.path(), NodeRole::Full);
-        assert!(matches!(result, Err(BootstrapError::Authority(AuthorityError::Open { .. }))));
+        assert!(matches!(result, Err(BootstrapError::Authority(CaError::Open { .. }))));
     }
 
     #[test]

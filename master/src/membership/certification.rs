@@ -39,15 +39,15 @@ impl Certification {
         let mut changes = self.store.watch();
         loop {
             changes.mark_unchanged();
-            let settled = tokio::select! {
+            let result = tokio::select! {
                 () = stop.cancelled() => return,
-                settled = self.reconcile() => settled,
+                result = self.reconcile() => result,
             };
-            if let Err(reason) = &settled {
+            if let Err(reason) = &result {
                 tracing::info!(reason, "failed to get a certificate from the new CA, will retry");
             }
             let retry = async {
-                match settled {
+                match result {
                     Ok(()) => std::future::pending().await,
                     Err(_) => tokio::time::sleep(RETRY_DELAY).await,
                 }

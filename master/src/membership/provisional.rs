@@ -40,7 +40,7 @@ pub enum ProvisionalError {
     #[error("failed to save the join token")]
     SaveToken(#[source] DurableError),
     #[error("failed to save the cluster CA")]
-    SaveAuthority(#[source] bramble_net::AuthorityError),
+    SaveAuthority(#[source] bramble_net::CaError),
     #[error("failed to remove {}", path.display())]
     Remove {
         path: PathBuf,
@@ -241,18 +241,18 @@ mod tests {
         fixture.provisional().begin(&fixture.file, &fixture.key).expect("begins");
         // Simulate power loss before the node certificate was written. The files record the
         // bootstrap in progress.
-        let again = fixture.provisional();
-        assert!(again.is_active());
-        let ca = again.authority(&fixture.key).expect("reads").expect("there");
+        let reloaded = fixture.provisional();
+        assert!(reloaded.is_active());
+        let ca = reloaded.authority(&fixture.key).expect("reads").expect("there");
         assert_eq!(ca.certificate(), fixture.file.ca.certificate());
-        assert!(again.token().expect("reads") == Some(fixture.file.token.clone()));
-        again.begin(&fixture.file, &fixture.key).expect("begins again");
+        assert!(reloaded.token().expect("reads") == Some(fixture.file.token.clone()));
+        reloaded.begin(&fixture.file, &fixture.key).expect("begins again");
         let keys = fixture.keys();
         let bootstrap = keys.bootstrap.expect("a founder");
         assert_eq!(keys.cluster_id, fixture.file.cluster_id);
         assert!(bootstrap.token == fixture.file.token);
-        again.finalize().expect("settles");
-        assert!(!again.is_active() && !fixture.provisional().is_active());
+        reloaded.finalize().expect("settles");
+        assert!(!reloaded.is_active() && !fixture.provisional().is_active());
     }
 
     #[test]
@@ -262,15 +262,15 @@ mod tests {
         fixture.keys();
         std::fs::create_dir_all(fixture.directory.path().join("master/raft")).expect("a log");
         std::fs::create_dir_all(fixture.directory.path().join("agent")).expect("a ledger");
-        let other = &fixture.file.ca;
+        let ca = &fixture.file.ca;
         let certificate =
-            other.issue(fixture.key.public_key(), &fixture.key.node_id(), NodeRole::Full);
+            ca.issue(fixture.key.public_key(), &fixture.key.node_id(), NodeRole::Full);
         let certificate = certificate.expect("issues");
-        let joined = Identity::new(fixture.key.clone(), certificate, other.certificate().to_vec());
+        let joined = Identity::new(fixture.key.clone(), certificate, ca.certificate().to_vec());
         let provisional = fixture.provisional();
         provisional.abandon(&joined.expect("an identity")).expect("gives up");
-        for left in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARKER_FILE] {
-            assert!(!fixture.has(left), "{left}");
+        for path in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARKER_FILE] {
+            assert!(!fixture.has(path), "{path}");
         }
         assert!(fixture.keys().bootstrap.is_none() && !provisional.is_active());
         assert_eq!(fixture.keys().identity.key.node_id(), fixture.key.node_id());

@@ -33,14 +33,14 @@ impl Revocation {
     /// Enforces node removals until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut changes = self.store.watch();
-        let mut verdict = self.links.endpoint().dismissal();
+        let mut dismissal = self.links.endpoint().dismissal();
         let mut leadership = self.consensus.leadership();
         let mut revoked: BTreeSet<NodeId> = BTreeSet::new();
         loop {
             changes.mark_unchanged();
             let removed: BTreeSet<NodeId> =
                 self.store.read(|state| state.removed.keys().cloned().collect());
-            let notified = *verdict.borrow_and_update() == Some(Dismissal::Removed);
+            let notified = *dismissal.borrow_and_update() == Some(Dismissal::Removed);
             if removed.contains(&self.node_id) || notified {
                 self.consensus.abstain(true);
             }
@@ -52,10 +52,10 @@ impl Revocation {
                 self.callers.disconnect(node, Dismissal::Removed);
                 (self.end_session)(&node.agent(), Dismissal::Removed);
             }
-            let leaving = self.forget_removed(&removed);
+            let removal_pending = self.purge_removed_addresses(&removed);
             revoked = removed;
-            let again = async {
-                match leaving {
+            let retry_timer = async {
+                match removal_pending {
                     true => tokio::time::sleep(POLL_INTERVAL).await,
                     false => std::future::pending().await,
                 }
@@ -63,9 +63,9 @@ impl Revocation {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
-                Ok(()) = verdict.changed() => {}
+                Ok(()) = dismissal.changed() => {}
                 Ok(()) = leadership.changed(), if notified => {}
-                () = again => {}
+                () = retry_timer => {}
             }
         }
     }
@@ -73,7 +73,7 @@ impl Revocation {
     /// Deletes the addresses of removed nodes. A Raft member keeps its connection until it has left
     /// the membership, because that change may need its acknowledgement. Returns whether any such
     /// member remains.
-    fn forget_removed(&self, removed: &BTreeSet<NodeId>) -> bool {
+    fn purge_removed_addresses(&self, removed: &BTreeSet<NodeId>) -> bool {
         let members: BTreeSet<NodeId> =
             self.membership.known().into_iter().map(|member| member.id).collect();
         let removed_ids: BTreeSet<NodeId> =
@@ -81,8 +81,8 @@ impl Revocation {
         for node in removed_ids.iter().filter(|node| !self.links.directory().is_removed(node)) {
             self.links.drop_links(node, Dismissal::Removed.reason());
         }
-        let leaving = removed_ids.len() < removed.len();
+        let removal_pending = removed_ids.len() < removed.len();
         self.links.directory().set_removed(removed_ids);
-        leaving
+        removal_pending
     }
 }

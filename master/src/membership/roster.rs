@@ -32,7 +32,7 @@ impl Roster {
             let member = members.iter().find(|member| member.id == node.id);
             let is_self = node.id == self.node_id;
             let last_contact = self.contacts.last_contact(&node.id).filter(|_| !is_self);
-            let addresses = self.directory.addresses_seen(&node.id);
+            let addresses = self.directory.observed_addresses(&node.id);
             MasterView {
                 id: node.id.to_string(),
                 name: node.name.clone(),

@@ -70,8 +70,8 @@ fn reject_unsupported(kind: ContainerKind, docker: &DockerUpdate, errors: &mut V
         (is_mesos && !docker.parameters.is_empty(), "parameters"),
         (is_mesos && docker.port_mappings.as_ref().is_some_and(|m| !m.is_empty()), "portMappings"),
     ];
-    for (is_given, key) in unfit {
-        if is_given {
+    for (is_specified, key) in unfit {
+        if is_specified {
             errors.push(FieldError::new(format!("/container/docker/{key}"), "must be empty"));
         }
     }

@@ -30,12 +30,12 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
     if !app.is_resident() {
         app.residency = None;
     }
-    let usual = default_upgrade(app);
+    let default_strategy = default_upgrade(app);
     match (update.upgrade.given(), base) {
         (Some(requested), _) => app.upgrade = upgrade(requested),
         // Keep a customized strategy. A default strategy follows changes in the kind of app.
         (None, Some(base)) if base.upgrade != default_upgrade(base) => {}
-        (None, _) => app.upgrade = usual,
+        (None, _) => app.upgrade = default_strategy,
     }
     match (update.unreachable.given(), base) {
         (Some(requested), _) => app.unreachable = *requested,

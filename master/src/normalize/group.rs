@@ -45,8 +45,10 @@ pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldErro
 /// # Errors
 /// An error at the operation's key, if the request also has other keys.
 pub fn check_exclusive(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
-    let exclusive_keys =
-        [("/scaleBy", update.scale_by_ppm.is_given()), ("/version", update.version.is_given())];
+    let exclusive_keys = [
+        ("/scaleBy", update.scale_by_ppm.is_specified()),
+        ("/version", update.version.is_specified()),
+    ];
     if update.has_only_exclusive_key() || exclusive_keys.iter().all(|(_, present)| !present) {
         return Ok(());
     }
@@ -227,7 +229,7 @@ impl<'a> Walk<'a> {
                     for key in check_exclusive(update).err().into_iter().flatten() {
                         self.fail(&path, key);
                     }
-                    if update.scale_by_ppm.is_given() {
+                    if update.scale_by_ppm.is_specified() {
                         let message = "only the group in the request path can be scaled";
                         self.fail(&path, FieldError::new("/scaleBy", message));
                     }
@@ -263,9 +265,9 @@ impl<'a> Walk<'a> {
 /// Checks a member's id. An absolute id must be a direct child of the group, and a relative id must
 /// not escape the group.
 fn check_child(text: &str, id: &str, group: &GroupId) -> Result<(), FieldError> {
-    let inside = id.starts_with(&group.prefix()) && id != group.as_str();
+    let is_descendant = id.starts_with(&group.prefix()) && id != group.as_str();
     let child = !text.starts_with('/') || group.is_root() || is_direct(id, group);
-    if inside && child {
+    if is_descendant && child {
         return Ok(());
     }
     Err(FieldError::new("/id", format!("Identifier is not child of '{group}'")))
@@ -284,7 +286,7 @@ pub fn scale(
     id: &GroupId,
     factor_ppm: u64,
 ) -> Result<GroupChanges, Vec<FieldError>> {
-    let mut work = GroupChanges::default();
+    let mut changes = GroupChanges::default();
     let mut broken = Vec::new();
     for (_, app) in current.apps_below(id).filter(|(_, app)| !app.is_pod()) {
         let desired =
@@ -295,26 +297,26 @@ pub fn scale(
         for violation in validate::validate(&scaled) {
             broken.push(Violation::new("/scaleBy", format!("{}: {}", app.id, violation.message)));
         }
-        work.apps.push(AppChange::Update(scaled));
+        changes.apps.push(AppChange::Update(scaled));
     }
     broken.truncate(ERRORS_MAX);
-    if broken.is_empty() { Ok(work) } else { Err(fields(&broken)) }
+    if broken.is_empty() { Ok(changes) } else { Err(fields(&broken)) }
 }
 
-/// Returns the changes that restore everything below `id` to its state in `earlier`.
-pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
-    let mut work = GroupChanges::default();
-    let own_entry =
+/// Returns the changes that restore everything below `id` to its state in `previous`.
+pub fn restore(current: &Group, id: &GroupId, previous: &Group) -> GroupChanges {
+    let mut changes = GroupChanges::default();
+    let group_entry =
         |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
-    let below = |group: &Group| -> Vec<(GroupId, Vec<AppId>)> {
+    let subtree = |group: &Group| -> Vec<(GroupId, Vec<AppId>)> {
         let all = group.groups_below(id).map(|(id, r)| (id.clone(), r.dependencies.clone()));
-        own_entry(group).into_iter().chain(all).collect()
+        group_entry(group).into_iter().chain(all).collect()
     };
-    let retained: Vec<(GroupId, Vec<AppId>)> = below(earlier);
+    let retained: Vec<(GroupId, Vec<AppId>)> = subtree(previous);
     // Removals first: removing a group also removes its apps, and some of them may block a restored
     // path.
     let removed_groups =
-        below(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
+        subtree(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
     let mut removed: Vec<GroupId> = Vec::new();
     for (group, _) in removed_groups {
         if !removed.iter().any(|above| group.0.starts_with(&above.prefix())) {
@@ -323,17 +325,17 @@ pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
     }
     let vanishes = |app: &AppId| removed.iter().any(|group| app.0.starts_with(&group.prefix()));
     for (app, _) in current.apps_below(id) {
-        if !earlier.apps.contains_key(app) && !vanishes(app) {
-            work.apps.push(AppChange::Remove(app.clone()));
+        if !previous.apps.contains_key(app) && !vanishes(app) {
+            changes.apps.push(AppChange::Remove(app.clone()));
         }
     }
-    for (app_id, app) in earlier.apps_below(id) {
+    for (app_id, app) in previous.apps_below(id) {
         let exists = current.apps.contains_key(app_id);
         let change = if exists { AppChange::Update } else { AppChange::Create };
-        work.apps.push(change(app.clone()));
+        changes.apps.push(change(app.clone()));
     }
-    work.groups.extend(removed.into_iter().map(GroupChange::Remove));
+    changes.groups.extend(removed.into_iter().map(GroupChange::Remove));
     let put = |(id, dependencies)| GroupChange::Put { id, dependencies };
-    work.groups.extend(retained.into_iter().map(put));
-    work
+    changes.groups.extend(retained.into_iter().map(put));
+    changes
 }

@@ -55,19 +55,19 @@ pub fn job(
     let Some(object) = body.as_object() else {
         return Err(vec![FieldError::new("/", "must be a single job object")]);
     };
-    let mut read = Reader { object, errors: Vec::new() };
+    let mut reader = Reader { object, errors: Vec::new() };
     let existing =
-        existing(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
+        existing(&JobName(reader.get("name").and_then(Value::as_str).unwrap_or_default().into()));
     // An existing job keeps its name, even if this dialect would not allow it.
     let name = existing.as_ref().map_or_else(
-        || read.name(dialect == Dialect::Chronos2),
+        || reader.name(dialect == Dialect::Chronos2),
         |existing| existing.job.name.clone(),
     );
-    let shell = read.flag("shell", true);
-    let command = read.text("command");
-    let arguments = read.texts("arguments");
-    let app = app(&mut read, &command, shell, &arguments, now);
-    let late_ms = read.period("epsilon", LATE_MS);
+    let shell = reader.flag("shell", true);
+    let command = reader.text("command");
+    let arguments = reader.texts("arguments");
+    let app = app(&mut reader, &command, shell, &arguments, now);
+    let late_ms = reader.period("epsilon", LATE_MS);
     // Runs that were due before the job was created do not count as missed, unless they are within
     // `epsilon`.
     let retained_schedule =
@@ -78,26 +78,26 @@ pub fn job(
     };
     let resumes = retained_schedule.is_some()
         && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
-    let (trigger, mut next, left) = read.trigger(retained_schedule, now, begins);
+    let (trigger, mut next, remaining) = reader.trigger(retained_schedule, now, begins);
     if let (Trigger::Schedule(schedule), true) = (&trigger, resumes) {
         next = next.and(schedule.next_after(now));
     }
-    let missed = read.missed();
-    let retry_delay_ms = read.number("retryDelaySeconds", RETRY_DELAY_MS / 1000) * 1000;
-    let stop_after_s = read.number("maxCompletionTime", 0);
-    let retries = read.number("retries", RETRIES);
+    let missed_policy = reader.missed();
+    let retry_delay_ms = reader.number("retryDelaySeconds", RETRY_DELAY_MS / 1000) * 1000;
+    let stop_after_s = reader.number("maxCompletionTime", 0);
+    let retries = reader.number("retries", RETRIES);
     let mut job = Job {
         retries: u32::try_from(retries).unwrap_or(u32::MAX),
-        missed,
+        missed: missed_policy,
         late_ms,
-        disabled: read.flag("disabled", false),
-        concurrent: read.flag("concurrent", false),
-        soft_error: read.flag("softError", false),
-        reports_end: read.flag("async", false) && dialect != Dialect::Chronos3,
+        disabled: reader.flag("disabled", false),
+        concurrent: reader.flag("concurrent", false),
+        soft_error: reader.flag("softError", false),
+        reports_end: reader.flag("async", false) && dialect != Dialect::Chronos3,
         stop_after_ms: (stop_after_s > 0).then_some(stop_after_s.saturating_mul(1000)),
-        description: read.text("description"),
-        owner: read.text("owner"),
-        owner_name: read.text("ownerName"),
+        description: reader.text("description"),
+        owner: reader.text("owner"),
+        owner_name: reader.text("ownerName"),
         command,
         shell,
         arguments,
@@ -107,19 +107,19 @@ pub fn job(
     let backoff = &mut Arc::make_mut(&mut job.app).backoff;
     (backoff.initial_ms, backoff.max_ms) = (retry_delay_ms, retry_delay_ms);
     // Runs of a concurrent job may overlap anyway.
-    let usual = if job.concurrent { 0 } else { DISCONNECT_S };
-    match read.number("maxDisconnectSeconds", usual) {
+    let default_s = if job.concurrent { 0 } else { DISCONNECT_S };
+    match reader.number("maxDisconnectSeconds", default_s) {
         0 => {}
         seconds if seconds <= DISCONNECT_S_MAX => job.stop_when_disconnected(seconds),
-        _ => read.add_error(
+        _ => reader.add_error(
             "maxDisconnectSeconds",
             format!("must be at most {DISCONNECT_S_MAX} (7 days)"),
         ),
     }
-    let counts = read.counts();
-    match read.errors.is_empty() {
-        true => Ok(JobRequest { job, next, left, counts }),
-        false => Err(read.errors),
+    let counts = reader.counts();
+    match reader.errors.is_empty() {
+        true => Ok(JobRequest { job, next, left: remaining, counts }),
+        false => Err(reader.errors),
     }
 }
 
@@ -175,17 +175,23 @@ fn command_url(command: &str, shell: bool) -> Option<&str> {
 }
 
 /// Builds the job's app by parsing its fields as a Marathon definition.
-fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], now: Time) -> App {
-    let container = read.container();
+fn app(
+    reader: &mut Reader<'_>,
+    command: &str,
+    shell: bool,
+    arguments: &[String],
+    now: Time,
+) -> App {
+    let container = reader.container();
     let has_image = container.is_some();
     let mut definition = json!({
         "id": "/job",
         "instances": 1,
-        "cpus": read.amount("cpus", CPUS),
-        "mem": read.amount("mem", MEM),
-        "disk": read.amount("disk", DISK),
-        "fetch": read.fetch(),
-        "constraints": read.constraints(),
+        "cpus": reader.amount("cpus", CPUS),
+        "mem": reader.amount("mem", MEM),
+        "disk": reader.amount("disk", DISK),
+        "fetch": reader.fetch(),
+        "constraints": reader.constraints(),
     });
     if let (Some(url), Some(fetch)) =
         (command_url(command, shell), definition["fetch"].as_array_mut())
@@ -195,8 +201,8 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
         );
     }
     let (cmd, args) = invocation(command, shell, arguments, has_image);
-    let (env, secrets) = read.environment();
-    let user = read.text("runAsUser");
+    let (env, secrets) = reader.environment();
+    let user = reader.text("runAsUser");
     // Chronos fills in root when no user is given, which must not override the image's user.
     let user = Some(user).filter(|user| !(user.is_empty() || (has_image && user == "root")));
     for (key, value) in [
@@ -210,9 +216,10 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
         definition[key] = value;
     }
     let (app, errors) = checked(&definition, now);
-    read.errors.extend(errors.into_iter().map(with_job_path));
+    reader.errors.extend(errors.into_iter().map(with_job_path));
     if app.is_resident() {
-        read.add_error("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
+        reader
+            .add_error("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
     }
     app
 }
@@ -220,10 +227,10 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
 /// Parses an app definition and returns the app with all validation errors.
 pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
     let id = AppId::new("/job");
-    let none = || App::with_defaults(AppId::new("/job"));
+    let default_app = || App::with_defaults(AppId::new("/job"));
     let update = match parse::app_update(definition) {
         Ok(update) => update,
-        Err(errors) => return (none(), errors),
+        Err(errors) => return (default_app(), errors),
     };
     match normalize(&update, id, None, now) {
         Ok(app) => {
@@ -231,7 +238,7 @@ pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
             broken.extend(validate::validate_new(None, &app));
             (app, fields(&broken))
         }
-        Err(errors) => (none(), errors),
+        Err(errors) => (default_app(), errors),
     }
 }
 
@@ -264,11 +271,12 @@ fn same_schedule(
     let text = |key: &str| object.get(key).and_then(Value::as_str).unwrap_or_default().trim();
     let as_shown = text("schedule") == schedule.to_text(record.next, record.left)
         && text("scheduleTimeZone") == schedule.zone;
-    let written: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
-    let same = |key: &str| written.get(key) == object.get(key);
+    let submitted: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
+    let is_unchanged = |key: &str| submitted.get(key) == object.get(key);
     // Chronos clients resubmit a finite schedule to run the job again.
     let anew = dialect != Dialect::Native && schedule.times.is_some();
-    (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| schedule.clone())
+    (as_shown || (is_unchanged("schedule") && is_unchanged("scheduleTimeZone") && !anew))
+        .then(|| schedule.clone())
 }
 
 /// Returns the fields to store verbatim, most of which responses echo.
@@ -308,13 +316,13 @@ mod tests {
     fn a_job_resubmitted_as_displayed_keeps_its_day_of_month() {
         let now = timestamp::parse("2027-02-10T00:00:00.000Z").expect("a time");
         let body = json!({"name": "a b", "command": "true", "schedule": "R/2027-01-31T00:00Z/P1M"});
-        let JobRequest { job: first, next, left, counts } =
+        let JobRequest { job: first, next, left: remaining, counts } =
             job(&body, Dialect::Chronos2, now, |_| None).expect("a job");
         let (succeeded_parents, runs) = Default::default();
         let existing = Arc::new(JobRecord {
             job: first,
             next,
-            left,
+            left: remaining,
             counts,
             succeeded_parents,
             runs,
@@ -322,11 +330,11 @@ mod tests {
         });
         let displayed = json!(JobView::of(&existing));
         assert_eq!(displayed["schedule"], "R/2027-02-28T00:00:00.000Z/P1M");
-        let again =
+        let resubmitted =
             job(&displayed, Dialect::Native, now, |_| Some(existing.clone())).expect("a job");
         assert_eq!(
-            (&again.job.trigger, again.next, again.left),
-            (&existing.job.trigger, next, left)
+            (&resubmitted.job.trigger, resubmitted.next, resubmitted.left),
+            (&existing.job.trigger, next, remaining)
         );
     }
 }

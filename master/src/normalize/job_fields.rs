@@ -109,13 +109,14 @@ fn unknown_fields(
     let valid_fields: Vec<&str> = valid_fields.concat();
     let names = object.and_then(Value::as_object).into_iter().flat_map(Map::keys);
     let to_error = |name: &String| {
-        let of_apps = APP_EQUIVALENTS
+        let app_equivalent = APP_EQUIVALENTS
             .iter()
-            .find(|(theirs, _)| theirs == name)
+            .find(|(app_field, _)| app_field == name)
             .map(|(_, equivalent)| *equivalent);
-        let suggestion = of_apps.or_else(|| closest_match(name, valid_fields.iter().copied()));
+        let suggestion =
+            app_equivalent.or_else(|| closest_match(name, valid_fields.iter().copied()));
         let hint = match suggestion
-            .filter(|suggestion| valid_fields.contains(suggestion) || of_apps.is_some())
+            .filter(|suggestion| valid_fields.contains(suggestion) || app_equivalent.is_some())
         {
             Some(suggestion) => format!("did you mean {suggestion}?"),
             None => format!("valid fields: {}", valid_fields.join(", ")),

@@ -43,18 +43,18 @@ impl<'a> Reader<'a> {
         })
     }
 
-    pub fn flag(&mut self, field: &str, usual: bool) -> bool {
-        let written = |value: &Value| match value {
+    pub fn flag(&mut self, field: &str, default: bool) -> bool {
+        let parse_bool = |value: &Value| match value {
             Value::Bool(value) => Some(*value),
             Value::String(text) => text.to_ascii_lowercase().parse().ok(),
             _ => None,
         };
-        match self.get(field).map(written) {
-            None => usual,
+        match self.get(field).map(parse_bool) {
+            None => default,
             Some(Some(value)) => value,
             Some(None) => {
                 self.add_error(field, "must be true or false");
-                usual
+                default
             }
         }
     }
@@ -74,41 +74,41 @@ impl<'a> Reader<'a> {
         number
     }
 
-    pub fn number(&mut self, field: &str, usual: u64) -> u64 {
-        let Some(number) = self.non_negative(field) else { return usual };
+    pub fn number(&mut self, field: &str, default: u64) -> u64 {
+        let Some(number) = self.non_negative(field) else { return default };
         if number.fract() != 0.0 || number > f64::from(i32::MAX) {
             self.add_error(field, format!("must be an integer of at most {}", i32::MAX));
-            return usual;
+            return default;
         }
         number as u64
     }
 
     /// Reads a resource amount; 0 selects the default.
-    pub fn amount(&mut self, field: &str, usual: f64) -> f64 {
-        self.non_negative(field).filter(|number| *number > 0.0).unwrap_or(usual)
+    pub fn amount(&mut self, field: &str, default: f64) -> f64 {
+        self.non_negative(field).filter(|number| *number > 0.0).unwrap_or(default)
     }
 
     /// Reads a duration such as `PT60S`, in milliseconds.
-    pub fn period(&mut self, field: &str, usual: u64) -> u64 {
+    pub fn period(&mut self, field: &str, default: u64) -> u64 {
         let text = self.text(field);
         match text.trim() {
-            "" => usual,
+            "" => default,
             text => jobs::period_ms(text).unwrap_or_else(|| {
                 self.add_error(field, format!("'{text}' is not a valid duration, such as PT60S"));
-                usual
+                default
             }),
         }
     }
 
     pub fn name(&mut self, allows_spaces: bool) -> JobName {
         let name = self.text("name");
-        let fits = |c: char| match c {
+        let is_allowed = |c: char| match c {
             ' ' | '#' => allows_spaces,
             c => c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'),
         };
         if name.is_empty() {
             self.add_error("name", "is missing");
-        } else if !name.chars().all(fits) {
+        } else if !name.chars().all(is_allowed) {
             self.add_error("name", "the job's name is invalid. Allowed names: '([\\w\\.-]+)'");
         } else if matches!(name.as_str(), "." | "..") {
             self.add_error("name", "must not be '.' or '..', which cannot be part of a URL");
@@ -136,13 +136,13 @@ impl<'a> Reader<'a> {
             return (Trigger::Request, None, None);
         }
         match retained_schedule.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
-            Ok(read) => {
-                let begins = match &read.rule {
+            Ok(parsed_schedule) => {
+                let begins = match &parsed_schedule.rule {
                     Rule::Every { .. } => begins,
                     Rule::Cron(_) => begins.max(now),
                 };
-                let (next, left) = read.begin(begins, now);
-                (Trigger::Schedule(read), next, left)
+                let (next, remaining) = parsed_schedule.begin(begins, now);
+                (Trigger::Schedule(parsed_schedule), next, remaining)
             }
             Err(error) => {
                 let field = match error {
@@ -211,18 +211,18 @@ impl<'a> Reader<'a> {
         if !kind.as_str().is_some_and(|kind| kinds.contains(&kind.to_ascii_uppercase().as_str())) {
             self.add_error("container/type", format!("must be DOCKER or MESOS, not {kind}"));
         }
-        let of = |key: &str, usual: Value| get(key).cloned().unwrap_or(usual);
+        let get_or = |key: &str, default: Value| get(key).cloned().unwrap_or(default);
         let is_docker = kind.as_str().is_none_or(|kind| !kind.eq_ignore_ascii_case("MESOS"));
         let mut docker = json!({
             "image": image,
-            "forcePullImage": of("forcePullImage", false.into()),
+            "forcePullImage": get_or("forcePullImage", false.into()),
         });
         if is_docker {
-            docker["network"] = of("network", "HOST".into());
-            docker["parameters"] = of("parameters", json!([]));
-            docker["privileged"] = of("privileged", false.into());
+            docker["network"] = get_or("network", "HOST".into());
+            docker["parameters"] = get_or("parameters", json!([]));
+            docker["privileged"] = get_or("privileged", false.into());
         }
-        Some(json!({ "type": kind, "docker": docker, "volumes": of("volumes", json!([])) }))
+        Some(json!({ "type": kind, "docker": docker, "volumes": get_or("volumes", json!([])) }))
     }
 
     /// Reads `fetch` and merges in its legacy equivalent, `uris`.
@@ -242,15 +242,15 @@ impl<'a> Reader<'a> {
         // Jobs exported from Chronos list the same files in both fields.
         let mut all: Vec<Value> = fetch.collect();
         let uri = |entry: &Value| entry.get("uri").cloned();
-        let more: Vec<Value> = uris
+        let additional: Vec<Value> = uris
             .filter(|candidate| !all.iter().any(|other| uri(other) == uri(candidate)))
             .collect();
-        all.extend(more);
+        all.extend(additional);
         Value::Array(all)
     }
 
     pub fn constraints(&mut self) -> Value {
-        let mut read = Vec::new();
+        let mut constraints = Vec::new();
         for rule in self.items("constraints") {
             let parts: Vec<&str> =
                 rule.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
                 [field, operator, value] => {
                     let operator = operator.to_ascii_uppercase();
                     let operator = if operator == "EQUALS" { "IS".into() } else { operator };
-                    read.push(json!([field, operator, value]));
+                    constraints.push(json!([field, operator, value]));
                 }
                 _ => {
                     let message = format!("{rule} must be [attribute, EQUALS|LIKE|UNLIKE, value]");
@@ -266,7 +266,7 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        Value::Array(read)
+        Value::Array(constraints)
     }
 
     /// Reads the environment variables and the secrets that they reference. A value may be
@@ -295,8 +295,8 @@ impl<'a> Reader<'a> {
     }
 
     pub fn counts(&mut self) -> RunCounts {
-        let count = |read: &mut Self, field| u32::try_from(read.number(field, 0)).unwrap_or(0);
-        let time = |read: &mut Self, field| timestamp::parse(&read.text(field));
+        let count = |reader: &mut Self, field| u32::try_from(reader.number(field, 0)).unwrap_or(0);
+        let time = |reader: &mut Self, field| timestamp::parse(&reader.text(field));
         RunCounts {
             successes: count(self, "successCount"),
             errors: count(self, "errorCount"),

@@ -48,7 +48,7 @@ pub fn normalize(
     now: Time,
 ) -> Result<App, Vec<FieldError>> {
     let mut errors = Vec::new();
-    if base.is_some() && update.version.is_given() && !update.has_only_version_and_id() {
+    if base.is_some() && update.version.is_specified() && !update.has_only_version_and_id() {
         let message = "The 'version' field may only be combined with the 'id' field.";
         errors.push(FieldError::new("/version", message));
     }

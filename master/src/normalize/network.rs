@@ -49,7 +49,7 @@ pub(super) fn resolve(
     }
     let container = container::resolve(update, base, errors).map(|mut container| {
         if is_host {
-            let keeps = spoken == NetworkSyntax::Canonical && update.container.is_given();
+            let keeps = spoken == NetworkSyntax::Canonical && update.container.is_specified();
             container::drop_mappings(&mut container, keeps);
         }
         container
@@ -75,8 +75,8 @@ pub(super) fn resolve(
 fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let docker = update.container.given().and_then(|c| c.docker.as_ref());
     let has_networks = update.networks.given().is_some_and(|n| !n.is_empty());
-    let mut refuse = |holds: bool, path: &str, message: &str| {
-        if holds {
+    let mut refuse = |condition: bool, path: &str, message: &str| {
+        if condition {
             errors.push(FieldError::new(path, message));
         }
     };
@@ -86,7 +86,7 @@ fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
         "must not specify both container.docker.network and networks",
     );
     refuse(
-        has_networks && update.ip_address.is_given(),
+        has_networks && update.ip_address.is_specified(),
         "/",
         "cannot mix deprecated and canonical network APIs",
     );
@@ -95,7 +95,7 @@ fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let definitions = update.port_definitions.given().filter(|d| !d.is_empty());
     let has_ports = ports.is_some() || definitions.is_some();
     refuse(
-        update.ip_address.is_given() && has_ports,
+        update.ip_address.is_specified() && has_ports,
         "/",
         "cannot specify both an IP address and port",
     );
@@ -147,8 +147,8 @@ fn requested_networks(
 fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>) -> Network {
     let has_name = network.name.as_ref().is_some_and(|n| !n.is_empty());
     let has_labels = !network.labels.is_empty();
-    let mut refuse = |holds: bool, message: &str| {
-        if holds {
+    let mut refuse = |condition: bool, message: &str| {
+        if condition {
             errors.push(FieldError::new(format!("/networks({index})"), message));
         }
     };
@@ -170,14 +170,14 @@ fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>
 
 /// Returns the port definitions in the request, from `portDefinitions` or the legacy `ports`.
 fn definitions(update: &AppUpdate) -> Option<Vec<PortDefinition>> {
-    let of_port = |&port: &u16| PortDefinition {
+    let to_definition = |&port: &u16| PortDefinition {
         port,
         protocol: Protocol::Tcp,
         name: None,
         labels: BTreeMap::new(),
     };
     let legacy: Option<Vec<PortDefinition>> =
-        update.ports.given().map(|ports| ports.iter().map(of_port).collect());
+        update.ports.given().map(|ports| ports.iter().map(to_definition).collect());
     let canonical = update.port_definitions.given().cloned();
     match (canonical, legacy) {
         (Some(canonical), Some(legacy)) if canonical.is_empty() => Some(legacy),

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between rounds without a leader, and with a known leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(500);
-const GREET_INTERVAL: Duration = Duration::from_secs(30);
+const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay after a change, because addresses often change several times in a row.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
@@ -43,7 +43,7 @@ impl Peers {
             }
             // A node that the cluster has rejected uses the longer interval.
             let is_member = endpoint.dismissal().borrow().is_none();
-            let pause = if has_leader || !is_member { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
+            let pause = if has_leader || !is_member { HELLO_INTERVAL } else { LEADERLESS_INTERVAL };
             let changed = async {
                 tokio::select! {
                     _ = addresses.changed() => {}

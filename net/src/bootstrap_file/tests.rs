@@ -13,16 +13,16 @@ fn a_bootstrap_file_round_trips() {
     let generated = BootstrapFile::generate("home").expect("mints");
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("any name.at all");
-    let written = text(&generated);
-    assert!(written.contains("exactly ONE node") && written.contains("\"home\""), "{written}");
-    std::fs::write(&path, &written).expect("writes");
-    let read = BootstrapFile::read(&path).expect("reads");
-    assert_eq!((&read.name, &read.cluster_id), (&generated.name, &generated.cluster_id));
-    assert_eq!(read.ca.certificate(), generated.ca.certificate());
-    assert_eq!(read.ca.private_key(), generated.ca.private_key());
-    assert!(read.token == generated.token && read.cluster_id.len() == 36);
+    let contents = text(&generated);
+    assert!(contents.contains("exactly ONE node") && contents.contains("\"home\""), "{contents}");
+    std::fs::write(&path, &contents).expect("writes");
+    let loaded = BootstrapFile::read(&path).expect("reads");
+    assert_eq!((&loaded.name, &loaded.cluster_id), (&generated.name, &generated.cluster_id));
+    assert_eq!(loaded.ca.certificate(), generated.ca.certificate());
+    assert_eq!(loaded.ca.private_key(), generated.ca.private_key());
+    assert!(loaded.token == generated.token && loaded.cluster_id.len() == 36);
     // Windows line endings are accepted.
-    parsed(&written.replace('\n', "\r\n")).expect("whole");
+    parsed(&contents.replace('\n', "\r\n")).expect("whole");
     let other = BootstrapFile::generate("home").expect("mints");
     assert!(other.cluster_id != generated.cluster_id && other.token != generated.token);
 }
@@ -31,39 +31,39 @@ fn a_bootstrap_file_round_trips() {
 #[test]
 fn the_format_is_stable() {
     let golden = include_str!("golden.founding");
-    let read = parsed(golden).expect("reads");
-    assert_eq!(read.name, "home");
-    assert_eq!(text(&read), golden);
+    let loaded = parsed(golden).expect("reads");
+    assert_eq!(loaded.name, "home");
+    assert_eq!(text(&loaded), golden);
 }
 
 #[test]
 fn errors_name_the_file_the_problem_and_the_fix() {
-    let good = text(&BootstrapFile::generate("home").expect("mints"));
+    let valid = text(&BootstrapFile::generate("home").expect("mints"));
     let other = text(&BootstrapFile::generate("home").expect("mints"));
     let line = |text: &str, field: &str| {
         let line = text.lines().find(|line| line.starts_with(&format!("{field}: ")));
         line.expect("it has the field").to_string()
     };
-    let (key, name) = (line(&good, "key"), line(&good, "name"));
+    let (key, name) = (line(&valid, "key"), line(&valid, "name"));
     let cases = [
         (String::new(), "is not a bootstrap file"),
         ("BRAMBLE-1-ab-cd".into(), "is not a bootstrap file"),
         (
-            good.replace("version 1", "version 2"),
+            valid.replace("version 1", "version 2"),
             "version 2, but this bramble supports only version 1",
         ),
-        (good[..good.len() / 2].into(), "corrupt: it has no"),
-        (good[..good.len() - 9].into(), "checksum does not match"),
-        (good.replace(&key, &line(&other, "key")), "checksum does not match"),
-        (good.replace(&name, "name: work"), "checksum does not match"),
-        (good.replace(&format!("{key}\n"), ""), "it has no key"),
+        (valid[..valid.len() / 2].into(), "corrupt: it has no"),
+        (valid[..valid.len() - 9].into(), "checksum does not match"),
+        (valid.replace(&key, &line(&other, "key")), "checksum does not match"),
+        (valid.replace(&name, "name: work"), "checksum does not match"),
+        (valid.replace(&format!("{key}\n"), ""), "it has no key"),
     ];
-    for (text, want) in cases {
-        let error = parsed(&text).err().expect(want).to_string();
-        assert!(error.contains(want) && error.contains("/boot/f"), "{want}: {error}");
+    for (text, expected) in cases {
+        let error = parsed(&text).err().expect(expected).to_string();
+        assert!(error.contains(expected) && error.contains("/boot/f"), "{expected}: {error}");
         assert!(error.contains("copy it again") || error.contains("Upgrade bramble"), "{error}");
     }
-    let mut bytes = good.into_bytes();
+    let mut bytes = valid.into_bytes();
     bytes[200] = 0xff;
     let error = BootstrapFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
     assert!(error.contains("not valid UTF-8"), "{error}");
@@ -84,11 +84,11 @@ fn fields_from_two_clusters_are_rejected() {
 
 #[test]
 fn names_can_be_file_names() {
-    for bad in ["", ".", "..", "a/b", "-x", "a b", "ä", &"x".repeat(64)] {
-        let result = BootstrapFile::generate(bad);
-        assert!(matches!(result, Err(BootstrapFileError::Name(_))), "{bad:?}");
+    for invalid in ["", ".", "..", "a/b", "-x", "a b", "ä", &"x".repeat(64)] {
+        let result = BootstrapFile::generate(invalid);
+        assert!(matches!(result, Err(BootstrapFileError::Name(_))), "{invalid:?}");
     }
-    for good in ["home", "2nd.floor_a-b", &"x".repeat(63)] {
-        BootstrapFile::generate(good).expect(good);
+    for valid in ["home", "2nd.floor_a-b", &"x".repeat(63)] {
+        BootstrapFile::generate(valid).expect(valid);
     }
 }

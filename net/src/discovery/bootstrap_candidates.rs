@@ -103,10 +103,10 @@ impl BootstrapCandidates {
             Ok(ServiceEvent::ServiceResolved(service)) => {
                 let full = self.candidates.len() >= CANDIDATES_MAX;
                 let name = service.get_fullname().to_string();
-                if let Some(found) = read(&service)
+                if let Some(candidate) = read(&service)
                     && (!full || self.candidates.contains_key(&name))
                 {
-                    self.candidates.insert(name, found);
+                    self.candidates.insert(name, candidate);
                 }
             }
             Ok(ServiceEvent::ServiceRemoved(_, name)) => {

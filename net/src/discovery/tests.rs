@@ -77,10 +77,11 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
     ];
     on_a_host(commands, || async {
         let skip = |name: &str| name.starts_with("skipped");
-        let (first, two) = (Discovery::start(BOTH, skip).await, Discovery::start(BOTH, skip).await);
-        let (first, two) = (first.expect("starts"), two.expect("starts"));
-        let mut browse = two.browse().await.expect("browses");
-        let announced = first.announce(announcement("pi-7")).await.expect("announces");
+        let (first, second) =
+            (Discovery::start(BOTH, skip).await, Discovery::start(BOTH, skip).await);
+        let (first, second) = (first.expect("starts"), second.expect("starts"));
+        let mut browse = second.browse().await.expect("browses");
+        let registration = first.announce(announcement("pi-7")).await.expect("announces");
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 // The first response may contain only a link-local IPv6 address.
@@ -95,9 +96,9 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
         assert_eq!(found.node_id, announcement("").node_id);
         assert_eq!(found.addresses[0], "192.0.2.7:7443".parse().expect("an address"));
         assert!(found.addresses[1..].iter().all(SocketAddr::is_ipv6), "{:?}", found.addresses);
-        drop(announced);
+        drop(registration);
         first.shutdown().await;
-        two.shutdown().await;
+        second.shutdown().await;
         assert!(browse.next().await.is_none(), "the stream ends with its discovery");
     });
 }
@@ -107,16 +108,16 @@ fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
     on_a_host(LAN, || async {
         for (announcer_addr, browser_addr) in [(IPV4, BOTH), (BOTH, IPV4)] {
             let first = Discovery::start(announcer_addr, |_| false).await.expect("starts");
-            let two = Discovery::start(browser_addr, |_| false).await.expect("starts");
-            let mut browse = two.browse().await.expect("browses");
-            let announced = first.announce(announcement("pi-7")).await.expect("announces");
+            let second = Discovery::start(browser_addr, |_| false).await.expect("starts");
+            let mut browse = second.browse().await.expect("browses");
+            let registration = first.announce(announcement("pi-7")).await.expect("announces");
             let found =
                 tokio::time::timeout(TEST_TIMEOUT, browse.next()).await.expect("found in time");
             let found = found.expect("discovery goes on");
             assert_eq!(found.addresses, ["192.0.2.7:7443".parse().expect("an address")]);
-            drop(announced);
+            drop(registration);
             first.shutdown().await;
-            two.shutdown().await;
+            second.shutdown().await;
         }
     });
 }
@@ -124,27 +125,30 @@ fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
 #[test]
 fn bootstrap_candidates_are_discovered_separately_from_nodes() {
     on_a_host(LAN, || async {
-        let (first, two) =
+        let (first, second) =
             (Discovery::start(BOTH, |_| false).await, Discovery::start(BOTH, |_| false).await);
-        let (first, two) = (first.expect("starts"), two.expect("starts"));
+        let (first, second) = (first.expect("starts"), second.expect("starts"));
         let stand = |id: &str| BootstrapCandidate {
             cluster: "c1".into(),
             node_id: NodeId::new(id.repeat(32)),
             bootstrapped: false,
         };
-        let (candidate, later) = (stand("ab"), stand("cd"));
-        let mut nodes = two.browse().await.expect("browses");
-        let mut candidates = two.candidates().await.expect("listens");
-        assert!(candidates.ahead_of(&later).is_none() && first.announced_at().borrow().is_none());
+        let (candidate, lower_priority) = (stand("ab"), stand("cd"));
+        let mut nodes = second.browse().await.expect("browses");
+        let mut candidates = second.candidates().await.expect("listens");
+        assert!(
+            candidates.ahead_of(&lower_priority).is_none()
+                && first.announced_at().borrow().is_none()
+        );
         let candidacy = first.announce_candidacy(&candidate, 7443).await.expect("stands");
         let discovered = tokio::time::timeout(TEST_TIMEOUT, async {
-            while candidates.ahead_of(&later).is_none() {
+            while candidates.ahead_of(&lower_priority).is_none() {
                 candidates.changed().await;
             }
         });
         discovered.await.expect("heard in time");
-        assert_eq!(candidates.ahead_of(&later), Some(&candidate));
-        let foreign = BootstrapCandidate { cluster: "c2".into(), ..later.clone() };
+        assert_eq!(candidates.ahead_of(&lower_priority), Some(&candidate));
+        let foreign = BootstrapCandidate { cluster: "c2".into(), ..lower_priority.clone() };
         for other in [&candidate, &stand("aa"), &foreign] {
             assert_eq!(candidates.ahead_of(other), None, "{other:?}");
         }
@@ -157,13 +161,13 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
         );
         drop(candidacy);
         let withdrawn = tokio::time::timeout(TEST_TIMEOUT, async {
-            while candidates.ahead_of(&later).is_some() {
+            while candidates.ahead_of(&lower_priority).is_some() {
                 candidates.changed().await;
             }
         });
         withdrawn.await.expect("gone in time");
         first.shutdown().await;
-        two.shutdown().await;
+        second.shutdown().await;
         assert!(nodes.next().await.is_none(), "a candidate is not a node");
     });
 }
@@ -204,13 +208,13 @@ fn a_host_without_network_does_not_fail() {
 
 #[test]
 fn announced_names_fit_a_dns_label() {
-    for (name, want) in [
+    for (name, expected) in [
         ("pi-7", "pi-7-abababababab".to_string()),
         ("", "-abababababab".to_string()),
         (&"ü".repeat(40), format!("{}-abababababab", "ü".repeat(24))),
     ] {
-        let full = instance_name(&announcement(name));
-        assert_eq!(full, want);
-        assert!(full.len() <= 63);
+        let actual = instance_name(&announcement(name));
+        assert_eq!(actual, expected);
+        assert!(actual.len() <= 63);
     }
 }

@@ -65,15 +65,15 @@ async fn links_know_both_ends_and_carry_frames() {
 
 #[tokio::test]
 async fn another_cluster_is_refused_by_both_sides() {
-    let (ours, theirs) = (ca(), ca());
-    let (master, _) = endpoint(&ours, NodeRole::Full);
-    let (stranger, _) = endpoint(&theirs, NodeRole::Full);
+    let (our_ca, their_ca) = (ca(), ca());
+    let (master, _) = endpoint(&our_ca, NodeRole::Full);
+    let (stranger, _) = endpoint(&their_ca, NodeRole::Full);
     let result = stranger.connect(addr(&master), Alpn::Agent, None).await;
     assert!(matches!(result, Err(EndpointError::Handshake { .. })), "{result:?}");
 
     // A node that trusts our CA but has a certificate of another one.
-    let mut identity = identity(&theirs, NodeRole::Full);
-    identity.ca = ours.certificate().to_vec();
+    let mut identity = identity(&their_ca, NodeRole::Full);
+    identity.ca = our_ca.certificate().to_vec();
     let spy = Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds");
     match spy.connect(addr(&master), Alpn::Raft, None).await {
         Err(EndpointError::Handshake { .. }) => {}
@@ -85,7 +85,7 @@ async fn another_cluster_is_refused_by_both_sides() {
     }
 
     // `accept` never returns a rejected link, so the first link is that of the allowed node.
-    let (friend, peer) = endpoint(&ours, NodeRole::Full);
+    let (friend, peer) = endpoint(&our_ca, NodeRole::Full);
     let (link, accepted) =
         tokio::join!(friend.connect(addr(&master), Alpn::Raft, None), master.accept());
     link.expect("connects");
@@ -97,17 +97,17 @@ async fn roles_are_enforced_on_both_sides() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Master);
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
-    let (full, _) = endpoint(&ca, NodeRole::Full);
+    let (full_node, _) = endpoint(&ca, NodeRole::Full);
     // (client, server, protocol, rejecting side): `Some(true)` is the client and `Some(false)` the
     // server.
     let cases = [
         (&agent, &master, Alpn::Agent, None),
-        (&full, &master, Alpn::Agent, None),
-        (&full, &full, Alpn::Agent, None),
-        (&master, &full, Alpn::Raft, None),
+        (&full_node, &master, Alpn::Agent, None),
+        (&full_node, &full_node, Alpn::Agent, None),
+        (&master, &full_node, Alpn::Raft, None),
         (&agent, &master, Alpn::Raft, Some(false)),
-        (&master, &full, Alpn::Agent, Some(false)),
-        (&full, &agent, Alpn::Agent, Some(true)),
+        (&master, &full_node, Alpn::Agent, Some(false)),
+        (&full_node, &agent, Alpn::Agent, Some(true)),
         (&master, &agent, Alpn::Raft, Some(true)),
     ];
     for (at, (from, to, alpn, refuser)) in cases.into_iter().enumerate() {
@@ -134,24 +134,25 @@ async fn roles_are_enforced_on_both_sides() {
 async fn only_joining_works_without_a_certificate() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
-    let bare = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
-    let result = bare.connect(addr(&master), Alpn::Agent, None).await;
+    let uncertified = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
+    let result = uncertified.connect(addr(&master), Alpn::Agent, None).await;
     assert!(matches!(result, Err(EndpointError::NoIdentity)), "{result:?}");
     for alpn in [Alpn::Agent, Alpn::Raft] {
         let trust = Trust::Nodes(Arc::new(NodeTrustStore {
             cas: vec![ca.certificate().to_vec()],
             ..NodeTrustStore::default()
         }));
-        let config = bare.client_config(None, alpn, trust).expect("configures");
-        let link = bare.dial(addr(&master), alpn, config, None).await.expect("TLS lets it in");
+        let config = uncertified.client_config(None, alpn, trust).expect("configures");
+        let link =
+            uncertified.dial(addr(&master), alpn, config, None).await.expect("TLS lets it in");
         assert_eq!(closed_by_peer(&link).await, CLOSE_NO_CERTIFICATE);
     }
     let trust = Trust::Nodes(Arc::new(NodeTrustStore {
         cas: vec![ca.certificate().to_vec()],
         ..NodeTrustStore::default()
     }));
-    let config = bare.client_config(None, Alpn::Join, trust).expect("configures");
-    let link = bare.dial(addr(&master), Alpn::Join, config, None).await.expect("connects");
+    let config = uncertified.client_config(None, Alpn::Join, trust).expect("configures");
+    let link = uncertified.dial(addr(&master), Alpn::Join, config, None).await.expect("connects");
     assert!(link.peer.is_some());
     let accepted = master.accept().await.expect("accepts");
     assert_eq!((accepted.alpn, accepted.peer), (Alpn::Join, None));
@@ -177,12 +178,12 @@ async fn concurrent_joins_are_limited() {
 #[tokio::test]
 async fn another_node_than_expected_is_refused() {
     let ca = ca();
-    let (master, found) = endpoint(&ca, NodeRole::Full);
+    let (master, master_peer) = endpoint(&ca, NodeRole::Full);
     let (agent, agent_peer) = endpoint(&ca, NodeRole::Agent);
     let result = agent.connect(addr(&master), Alpn::Agent, Some(&agent_peer.node_id)).await;
     match result {
         Err(EndpointError::OtherNode { found: f, expected, .. }) => {
-            assert_eq!((f, expected), (found.node_id, agent_peer.node_id));
+            assert_eq!((f, expected), (master_peer.node_id, agent_peer.node_id));
         }
         other => panic!("{other:?}"),
     }
@@ -191,11 +192,11 @@ async fn another_node_than_expected_is_refused() {
 #[tokio::test]
 async fn an_identity_can_come_later() {
     let ca = ca();
-    let late = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
+    let joiner = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
     let (agent, peer) = endpoint(&ca, NodeRole::Agent);
-    late.set_identity(identity(&ca, NodeRole::Master)).expect("takes it");
-    agent.connect(addr(&late), Alpn::Agent, None).await.expect("connects");
-    assert_eq!(late.accept().await.expect("accepts").peer, Some(peer));
+    joiner.set_identity(identity(&ca, NodeRole::Master)).expect("takes it");
+    agent.connect(addr(&joiner), Alpn::Agent, None).await.expect("connects");
+    assert_eq!(joiner.accept().await.expect("accepts").peer, Some(peer));
 }
 
 /// Certificates that expired in 2001 are accepted: the present date is not used.
@@ -226,9 +227,9 @@ async fn the_wall_clock_is_not_consulted() {
         let identity = Identity::new(key, certificate, ca_der.clone()).expect("fits");
         Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds")
     };
-    let (first, two) = (old(), old());
-    first.connect(addr(&two), Alpn::Raft, None).await.expect("connects");
-    assert!(two.accept().await.is_some());
+    let (first, second) = (old(), old());
+    first.connect(addr(&second), Alpn::Raft, None).await.expect("connects");
+    assert!(second.accept().await.is_some());
 }
 
 /// A node that stops in the middle of its handshake does not delay others.
@@ -268,8 +269,8 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
     let [sleeper, pinned, stranger] = [&keys[0], &keys[1], &keys[2]];
     let local = || (std::net::Ipv4Addr::LOCALHOST, 0).into();
     let slept = Endpoint::bind(local(), Some(certified(&old, sleeper))).expect("binds");
-    let home = tempfile::tempdir().expect("a directory");
-    slept.persist_in(home.path()).expect("keeps");
+    let dir = tempfile::tempdir().expect("a directory");
+    slept.persist_in(dir.path()).expect("keeps");
     slept.pin([pinned.node_id()].into()).expect("pins");
 
     for (master, believed) in [(pinned, true), (stranger, false)] {
@@ -288,16 +289,16 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
 
     let renewed = certified(&new, sleeper);
     slept.renew(renewed.certificate.clone(), renewed.ca.clone()).expect("renews");
-    let stored = Identity::load(home.path()).expect("reads").expect("is there");
+    let stored = Identity::load(dir.path()).expect("reads").expect("is there");
     assert_eq!((stored.certificate, stored.ca), (renewed.certificate, renewed.ca));
     let foreign = certified(&new, stranger);
     assert!(slept.renew(foreign.certificate, foreign.ca).is_err(), "another's certificate");
-    let again = Endpoint::bind(local(), Some(certified(&new, sleeper))).expect("binds");
-    again.persist_in(home.path()).expect("keeps");
+    let restarted = Endpoint::bind(local(), Some(certified(&new, sleeper))).expect("binds");
+    restarted.persist_in(dir.path()).expect("keeps");
     let master = Endpoint::bind(local(), Some(certified(&old, pinned))).expect("binds");
     master.set_extra_cas(vec![new.certificate().to_vec()]).expect("believes");
     let at = master.local_addr().expect("bound");
-    again.connect(at, Alpn::Raft, None).await.expect("the pins were kept");
+    restarted.connect(at, Alpn::Raft, None).await.expect("the pins were kept");
 }
 
 #[tokio::test]
@@ -315,13 +316,13 @@ async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
     let link = agent.connect(at, Alpn::Agent, None).await.expect("connects");
     // Drop the endpoint's tasks without closing its links, as SIGKILL would.
-    let over = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));
-    over.join().expect("is over");
+    let shutdown = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));
+    shutdown.join().expect("is over");
     drop(first);
-    let again = Endpoint::bind_with(at, Some(identity), options).expect("binds again");
+    let restarted = Endpoint::bind_with(at, Some(identity), options).expect("binds again");
     let (mut send, _receive) = link.connection.open_bi().await.expect("nothing is known yet");
     write_frame(&mut send, &"anyone there?".to_string()).await.expect("is queued");
     // Without a stateless reset, the link would close with a timeout.
     assert_eq!(link.connection.closed().await, ConnectionError::Reset);
-    assert!(agent.connect(addr(&again), Alpn::Agent, None).await.is_ok());
+    assert!(agent.connect(addr(&restarted), Alpn::Agent, None).await.is_ok());
 }

@@ -37,7 +37,7 @@ async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
             // Usually the destination accepts the whole chunk at once.
             while sent < length {
                 match to.try_write(&chunk[sent..length]) {
-                    Ok(more) => sent += more,
+                    Ok(count) => sent += count,
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => return Err(error),
                 }
@@ -86,7 +86,7 @@ mod tests {
         let copying = tokio::spawn(forward_tcp(downstream, upstream));
         // More than fits in the kernel's socket buffers.
         let sent: Vec<u8> = (0..8_000_000_u32).map(|at| (at % 251) as u8).collect();
-        let want = sent.clone();
+        let expected = sent.clone();
         let sending = tokio::spawn(async move {
             client.write_all(&sent).await.expect("sends");
             client.shutdown().await.expect("ends");
@@ -94,9 +94,9 @@ mod tests {
             client.read_to_string(&mut response).await.expect("an answer");
             response
         });
-        let mut got = Vec::new();
-        server.read_to_end(&mut got).await.expect("all of it");
-        assert!(got == want, "{} bytes", got.len());
+        let mut received = Vec::new();
+        server.read_to_end(&mut received).await.expect("all of it");
+        assert!(received == expected, "{} bytes", received.len());
         server.write_all(b"thanks").await.expect("it still listens");
         drop(server);
         assert_eq!(sending.await.expect("it ends"), "thanks");

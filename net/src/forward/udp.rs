@@ -72,7 +72,8 @@ async fn forward_client(
     let Ok(upstream) = connect(to).await else { return };
     let (mut sent, mut responded) = (0_u32, false);
     loop {
-        let idle = if sent == 1 && responded { SINGLE_REQUEST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let idle_timeout =
+            if sent == 1 && responded { SINGLE_REQUEST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         // Lost datagrams and rejections (ICMP) are normal for UDP: only a timeout ends this loop.
         tokio::select! {
             datagram = datagrams.recv() => match datagram {
@@ -91,7 +92,7 @@ async fn forward_client(
                     let _ = socket.reply(client, &response).await;
                 }
             }
-            () = tokio::time::sleep(idle) => return,
+            () = tokio::time::sleep(idle_timeout) => return,
         }
     }
 }

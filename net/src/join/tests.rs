@@ -93,11 +93,11 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
     let stale = JoinToken::generate(cluster.ca.certificate()).expect("mints");
-    let long = "x".repeat(64);
+    let long_name = "x".repeat(64);
     for (token, name, reason) in [
         (&stale, "pi-7", "not this cluster's"),
         (&cluster.token, "", "1 to 63 bytes long, not 0"),
-        (&cluster.token, long.as_str(), "not 64"),
+        (&cluster.token, long_name.as_str(), "not 64"),
         (&cluster.token, "pi 7\n", "not ' '"),
     ] {
         let (joined, ()) = tokio::join!(
@@ -119,9 +119,9 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
 async fn the_secret_is_not_sent_to_another_cluster() {
     let (cluster, honest, honest_addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let foreign = ClusterCa::generate("c1").expect("mints");
-    let stranger = listening(identity(&foreign));
-    let mut lying = identity(&foreign);
+    let foreign_ca = ClusterCa::generate("c1").expect("mints");
+    let stranger = listening(identity(&foreign_ca));
+    let mut lying = identity(&foreign_ca);
     lying.ca = cluster.ca.certificate().to_vec();
     let liar = listening(lying);
     for (endpoint, honest) in [(&stranger, true), (&liar, false)] {
@@ -148,16 +148,17 @@ async fn the_secret_is_not_sent_to_another_cluster() {
 async fn a_proof_of_another_session_or_key_is_refused() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let other = NodeKey::generate().expect("a key");
+    let other_key = NodeKey::generate().expect("a key");
     let joiner = Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), None).expect("binds");
-    let earlier = joiner.connect_to_join(addr, cluster.token.ca_sha256).await.expect("connects");
+    let earlier_link =
+        joiner.connect_to_join(addr, cluster.token.ca_sha256).await.expect("connects");
     drop(endpoint.accept().await.expect("accepts"));
     let replayed =
-        key.sign(&session_binding(&earlier.connection, key.public_key()).expect("exports"));
+        key.sign(&session_binding(&earlier_link.connection, key.public_key()).expect("exports"));
     for forged in [false, true] {
         let link = joiner.connect_to_join(addr, cluster.token.ca_sha256).await.expect("connects");
         let proof = if forged {
-            other.sign(&session_binding(&link.connection, key.public_key()).expect("exports"))
+            other_key.sign(&session_binding(&link.connection, key.public_key()).expect("exports"))
         } else {
             replayed.clone()
         };
@@ -182,7 +183,7 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             JoinReply::Refused { reason } => {
                 assert!(reason.contains("signature of the node's key is invalid"), "{reason}")
             }
-            other => panic!("{other:?} (forged: {forged})"),
+            other_key => panic!("{other_key:?} (forged: {forged})"),
         }
     }
     assert!(cluster.requests.lock().expect("locks").is_empty());

@@ -55,8 +55,8 @@ fn addresses(skip: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let all =
         getifaddrs().into_iter().flatten().filter(|interface| !skip(&interface.interface_name));
     // An interface without a carrier keeps its address but is unusable.
-    let runs = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
-    let all = all.filter(|interface| runs(interface.flags));
+    let is_running = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
+    let all = all.filter(|interface| is_running(interface.flags));
     all.filter_map(|interface| Some(format!("{} {}", interface.interface_name, interface.address?)))
         .collect()
 }

@@ -110,24 +110,25 @@ fn send(netlink: &OwnedFd, kind: u16, flags: u16, attributes: &[u8]) -> io::Resu
 
 /// Iterates over the type and body of each netlink message.
 fn messages(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    let mut left = bytes;
+    let mut remaining = bytes;
     std::iter::from_fn(move || {
-        let length = usize::try_from(u32::from_ne_bytes(left.get(..4)?.try_into().ok()?)).ok()?;
-        let kind = u16::from_ne_bytes(left.get(4..6)?.try_into().ok()?);
-        let body = left.get(HEADER_BYTES..length)?;
-        left = left.get(aligned(length)..).unwrap_or_default();
+        let length =
+            usize::try_from(u32::from_ne_bytes(remaining.get(..4)?.try_into().ok()?)).ok()?;
+        let kind = u16::from_ne_bytes(remaining.get(4..6)?.try_into().ok()?);
+        let body = remaining.get(HEADER_BYTES..length)?;
+        remaining = remaining.get(aligned(length)..).unwrap_or_default();
         Some((kind, body))
     })
 }
 
 /// Iterates over the type, payload and raw bytes of each attribute.
 fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
-    let mut left = bytes;
+    let mut remaining = bytes;
     std::iter::from_fn(move || {
-        let length = usize::from(u16::from_ne_bytes(left.get(..2)?.try_into().ok()?));
-        let kind = u16::from_ne_bytes(left.get(2..4)?.try_into().ok()?) & TYPE_MASK;
-        let (content, raw) = (left.get(4..length)?, left.get(..aligned(length))?);
-        left = left.get(aligned(length)..).unwrap_or_default();
+        let length = usize::from(u16::from_ne_bytes(remaining.get(..2)?.try_into().ok()?));
+        let kind = u16::from_ne_bytes(remaining.get(2..4)?.try_into().ok()?) & TYPE_MASK;
+        let (content, raw) = (remaining.get(4..length)?, remaining.get(..aligned(length))?);
+        remaining = remaining.get(aligned(length)..).unwrap_or_default();
         Some((kind, content, raw))
     })
 }

@@ -50,7 +50,8 @@ impl Firewall {
     /// without a reload costs one netlink request.
     pub async fn refresh(&mut self) -> bool {
         let now = generation().ok();
-        if self.read.is_some_and(|(at, then)| then == now && at.elapsed() < REREAD_INTERVAL) {
+        if self.read.is_some_and(|(at, previous)| previous == now && at.elapsed() < REREAD_INTERVAL)
+        {
             return false;
         }
         self.chains = read_nftables().await;
@@ -298,10 +299,10 @@ mod tests {
         let ufw = "-P INPUT DROP\n-P FORWARD DROP\n-N ufw-user-input\n-N ufw-user-forward\n\
                    -A INPUT -j ufw-user-input\n-A FORWARD -j ufw-user-forward\n\
                    -A ufw-user-forward -i docker0 -j ACCEPT\n";
-        let both = ["ufw allow in on bramble0", "ufw route allow in on bramble0"];
-        assert_eq!(commands(parse_legacy(ufw)), both);
+        let expected = ["ufw allow in on bramble0", "ufw route allow in on bramble0"];
+        assert_eq!(commands(parse_legacy(ufw)), expected);
         let opened = format!("{ufw}-A ufw-user-input -i bramble+ -j ACCEPT\n");
-        assert_eq!(commands(parse_legacy(&opened)), both[1..]);
+        assert_eq!(commands(parse_legacy(&opened)), expected[1..]);
         assert!(commands(parse_legacy("-P INPUT ACCEPT\n-A INPUT -s 10.0.0.1 -j DROP")).is_empty());
         assert_eq!(commands(parse_legacy("-P INPUT ACCEPT\n-A INPUT -j REJECT")).len(), 1);
     }
@@ -314,8 +315,8 @@ mod tests {
                 "policy": "accept"}}),
             rule(json!([{"reject": {"type": "icmpx"}}])),
         ];
-        let found = commands(parse_nftables(&json!({"nftables": items})));
-        assert!(found.len() == 1 && found[0].starts_with("firewall-cmd "), "{found:?}");
+        let actual = commands(parse_nftables(&json!({"nftables": items})));
+        assert!(actual.len() == 1 && actual[0].starts_with("firewall-cmd "), "{actual:?}");
         let trusted = json!({"op": "==", "left": {"meta": {"key": "iifname"}},
             "right": {"set": ["lo", "bramble0"]}});
         items.push(rule(json!([{"match": trusted}, {"goto": {"target": "trusted"}}])));

@@ -54,14 +54,14 @@ impl NftError {
 pub async fn nft(script: &str) -> Result<(), NftError> {
     let mut child = spawn("nft", &["-f", "-"]).map_err(NftError::Run)?;
     let mut stdin = child.stdin.take().expect("stdin is piped below");
-    let written = stdin.write_all(script.as_bytes()).await;
+    let write_result = stdin.write_all(script.as_bytes()).await;
     drop(stdin);
     let output = child.wait_with_output().await.map_err(NftError::Run)?;
     if !output.status.success() {
         let message = String::from_utf8_lossy(&output.stderr).trim().to_string();
         return Err(NftError::Refused(message));
     }
-    written.map_err(NftError::Run)
+    write_result.map_err(NftError::Run)
 }
 
 /// Removes a table if it exists.

@@ -122,8 +122,8 @@ fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
             let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest);
             let message = message.map_err(io::Error::other)?;
             match message.payload {
-                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => {
-                    ports.push(found.header.socket_id.source_port);
+                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(entry)) => {
+                    ports.push(entry.header.socket_id.source_port);
                 }
                 NetlinkPayload::Done(_) => {
                     ports.retain(|port| *port != 0);
@@ -168,19 +168,21 @@ mod tests {
     fn lines_of_the_socket_tables_are_read() {
         let head = "  sl  local_address rem_address   st tx_queue rx_queue";
         let listen = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000";
-        let open = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
+        let established = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
         let six = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
         let ports = |line| port_of_line(line, TCP[0].proc_state);
         assert_eq!(
-            [head, listen, open, six, ""].map(ports),
+            [head, listen, established, six, ""].map(ports),
             [None, Some(8080), None, Some(22), None]
         );
     }
 
     #[test]
     fn netlink_and_proc_list_bound_sockets_but_not_connections() {
-        let tcp = ["127.0.0.1:0", "[::1]:0"].map(|any| TcpListener::bind(any).expect("binds"));
-        let udp = ["127.0.0.1:0", "[::1]:0"].map(|any| UdpSocket::bind(any).expect("binds"));
+        let tcp =
+            ["127.0.0.1:0", "[::1]:0"].map(|address| TcpListener::bind(address).expect("binds"));
+        let udp =
+            ["127.0.0.1:0", "[::1]:0"].map(|address| UdpSocket::bind(address).expect("binds"));
         let listening = tcp.each_ref().map(|socket| socket.local_addr().expect("bound"));
         let client = std::net::TcpStream::connect(listening[0]).expect("connects");
         let connected = client.local_addr().expect("bound").port();

@@ -40,76 +40,78 @@ impl TestNode {
     }
 }
 
-fn links(of: &TestNode) -> Links {
-    Links::new(of.endpoint.clone(), Arc::new(Directory::default()))
+fn links(node: &TestNode) -> Links {
+    Links::new(node.endpoint.clone(), Arc::new(Directory::default()))
 }
 
 #[tokio::test]
 async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [client, other, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
-    other.serve();
+    let [client, server, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
+    server.serve();
     third.serve();
     let links = links(&client);
-    let missing = links.call::<u64, u64>(&other.node_id, Alpn::Raft, &1).await;
+    let missing = links.call::<u64, u64>(&server.node_id, Alpn::Raft, &1).await;
     assert!(matches!(missing, Err(LinkError::NoAddress(_))), "{missing:?}");
     // Another node is at this address now: it is skipped.
-    links.directory().seed(other.address());
-    links.directory().record(&other.node_id, NodeRole::Full, third.address());
-    let (links, other) = (&links, &other);
-    let call = |n: u64| async move { links.call::<u64, u64>(&other.node_id, Alpn::Raft, &n).await };
+    links.directory().seed(server.address());
+    links.directory().record(&server.node_id, NodeRole::Full, third.address());
+    let (links, server) = (&links, &server);
+    let call =
+        |n: u64| async move { links.call::<u64, u64>(&server.node_id, Alpn::Raft, &n).await };
     let responses = futures_util::future::join_all((1..20).map(call)).await;
     assert!(
         responses.into_iter().zip(1..20).all(|(response, n)| response.expect("answers") == n * 2)
     );
-    let first = links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
+    let first =
+        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("stands").stable_id();
     let second =
-        links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
+        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("stands").stable_id();
     assert_eq!(first, second);
-    assert_eq!(links.directory().addresses(&other.node_id)[0], other.address());
+    assert_eq!(links.directory().addresses(&server.node_id)[0], server.address());
 }
 
 #[tokio::test]
 async fn a_broken_link_reconnects() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
-    other.serve();
+    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    server.serve();
     let links = links(&client);
-    links.directory().seed(other.address());
-    let link = links.get_or_connect(&other.node_id, Alpn::Peer).await.expect("stands");
+    links.directory().seed(server.address());
+    let link = links.get_or_connect(&server.node_id, Alpn::Peer).await.expect("stands");
     link.close(0u32.into(), b"cut");
-    let response = links.call::<u64, u64>(&other.node_id, Alpn::Peer, &4).await;
+    let response = links.call::<u64, u64>(&server.node_id, Alpn::Peer, &4).await;
     assert_eq!(response.expect("a fresh link"), 8);
-    links.drop_links(&other.node_id, "removed");
-    assert_eq!(links.call::<u64, u64>(&other.node_id, Alpn::Peer, &5).await.expect("again"), 10);
+    links.drop_links(&server.node_id, "removed");
+    assert_eq!(links.call::<u64, u64>(&server.node_id, Alpn::Peer, &5).await.expect("again"), 10);
 }
 
 #[tokio::test]
 async fn cancelling_a_call_does_not_cancel_the_dial() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
-    other.serve();
+    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    server.serve();
     let links = links(&client);
-    links.directory().seed(other.address());
+    links.directory().seed(server.address());
     {
-        let call = links.get_or_connect(&other.node_id, Alpn::Raft);
+        let call = links.get_or_connect(&server.node_id, Alpn::Raft);
         let result = tokio::time::timeout(std::time::Duration::ZERO, call).await;
         assert!(result.is_err(), "a dial takes longer than nothing");
     }
-    let slot = links.slot(&other.node_id, Alpn::Raft);
+    let slot = links.slot(&server.node_id, Alpn::Raft);
     slot.subscribe().wait_for(|now| matches!(now, Slot::Up(_))).await.expect("it comes up");
 }
 
 #[tokio::test]
 async fn agents_serve_only_the_peer_protocol() {
     let ca = ClusterCa::generate("c").expect("mints");
-    let [client, other] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
-    other.serve();
+    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
+    server.serve();
     let links = links(&client);
-    links.directory().seed(other.address());
-    assert_eq!(links.call::<u64, u64>(&other.node_id, Alpn::Peer, &3).await.expect("a peer"), 6);
+    links.directory().seed(server.address());
+    assert_eq!(links.call::<u64, u64>(&server.node_id, Alpn::Peer, &3).await.expect("a peer"), 6);
     for alpn in [Alpn::Raft, Alpn::Api, Alpn::Agent] {
-        let result = links.call::<u64, u64>(&other.node_id, alpn, &3).await;
+        let result = links.call::<u64, u64>(&server.node_id, alpn, &3).await;
         assert!(matches!(result, Err(LinkError::Unreachable { .. })), "{result:?}");
     }
 }

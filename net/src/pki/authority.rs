@@ -32,7 +32,7 @@ const IN_MEMORY: &str = "the cluster's state";
 const SEALING_PURPOSE: &str = "key of the cluster's authority";
 
 #[derive(Debug, Error)]
-pub enum AuthorityError {
+pub enum CaError {
     #[error("failed to generate or load the CA key")]
     Key(#[source] IdentityError),
     #[error("failed to sign a certificate")]
@@ -93,15 +93,15 @@ impl ClusterCa {
     ///
     /// # Errors
     /// When the system provides no randomness or signing fails.
-    pub fn generate(cluster_id: &str) -> Result<ClusterCa, AuthorityError> {
-        let key = NodeKey::generate().map_err(AuthorityError::Key)?;
+    pub fn generate(cluster_id: &str) -> Result<ClusterCa, CaError> {
+        let key = NodeKey::generate().map_err(CaError::Key)?;
         let mut params = base_params();
         params.distinguished_name.push(DnType::CommonName, CA_NAME);
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let pair = signing_pair(&key)?;
-        let certificate = params.self_signed(&pair).map_err(AuthorityError::Sign)?.der().to_vec();
+        let certificate = params.self_signed(&pair).map_err(CaError::Sign)?.der().to_vec();
         Ok(ClusterCa { key, certificate })
     }
 
@@ -114,18 +114,18 @@ impl ClusterCa {
     ///
     /// # Errors
     /// When the certificate contains no cluster ID.
-    pub fn cluster_id(&self) -> Result<String, AuthorityError> {
-        cluster_id_of(&self.certificate).map_err(AuthorityError::Certificate)
+    pub fn cluster_id(&self) -> Result<String, CaError> {
+        cluster_id_of(&self.certificate).map_err(CaError::Certificate)
     }
 
     /// Builds the CA from its key (PKCS #8) and certificate (DER).
     ///
     /// # Errors
     /// When either is invalid.
-    pub fn from_parts(pkcs8: &Secret, certificate: Vec<u8>) -> Result<ClusterCa, AuthorityError> {
+    pub fn from_parts(pkcs8: &Secret, certificate: Vec<u8>) -> Result<ClusterCa, CaError> {
         let key = NodeKey::from_stored(pkcs8.expose().to_vec(), Path::new(IN_MEMORY))
-            .map_err(AuthorityError::Key)?;
-        cluster_id_of(&certificate).map_err(AuthorityError::Certificate)?;
+            .map_err(CaError::Key)?;
+        cluster_id_of(&certificate).map_err(CaError::Certificate)?;
         Ok(ClusterCa { key, certificate })
     }
 
@@ -143,9 +143,9 @@ impl ClusterCa {
         public_key_spki: &[u8],
         node_id: &NodeId,
         role: NodeRole,
-    ) -> Result<Vec<u8>, AuthorityError> {
+    ) -> Result<Vec<u8>, CaError> {
         let subject_key = SubjectPublicKeyInfo::from_der(public_key_spki)
-            .map_err(|source| AuthorityError::PublicKey { bytes: public_key_spki.len(), source })?;
+            .map_err(|source| CaError::PublicKey { bytes: public_key_spki.len(), source })?;
         let mut params = base_params();
         params.distinguished_name.push(DnType::CommonName, node_id.as_str());
         params.distinguished_name.push(DnType::OrganizationalUnitName, role_text(role));
@@ -155,8 +155,8 @@ impl ClusterCa {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pair = signing_pair(&self.key)?;
         let ca_der = CertificateDer::from(self.certificate.as_slice());
-        let issuer = Issuer::from_ca_cert_der(&ca_der, pair).map_err(AuthorityError::Sign)?;
-        let issued = params.signed_by(&subject_key, &issuer).map_err(AuthorityError::Sign)?;
+        let issuer = Issuer::from_ca_cert_der(&ca_der, pair).map_err(CaError::Sign)?;
+        let issued = params.signed_by(&subject_key, &issuer).map_err(CaError::Sign)?;
         Ok(issued.der().to_vec())
     }
 
@@ -165,16 +165,16 @@ impl ClusterCa {
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn save(&self, path: &Path, node: &NodeKey) -> Result<(), AuthorityError> {
+    pub fn save(&self, path: &Path, node: &NodeKey) -> Result<(), CaError> {
         let sealing = node.sealing_key(SEALING_PURPOSE);
-        let sealed = sealing.seal(&[], self.key.pkcs8()).map_err(AuthorityError::Seal)?;
+        let sealed = sealing.seal(&[], self.key.pkcs8()).map_err(CaError::Seal)?;
         let stored = StoredCa {
             pkcs8: Vec::new(),
             certificate: self.certificate.clone(),
             sealed: Some(sealed),
         };
-        let bytes = to_bytes(&stored).map_err(AuthorityError::Encode)?;
-        write_private(path, &bytes).map_err(AuthorityError::Save)
+        let bytes = to_bytes(&stored).map_err(CaError::Encode)?;
+        write_private(path, &bytes).map_err(CaError::Save)
     }
 
     /// Reads a file written by [`ClusterCa::save`]. An unencrypted key is encrypted and saved
@@ -182,20 +182,20 @@ impl ClusterCa {
     ///
     /// # Errors
     /// When the file is missing or corrupt, or was encrypted for another node.
-    pub fn load(path: &Path, node: &NodeKey) -> Result<ClusterCa, AuthorityError> {
-        let bytes = fs::read(path)
-            .map_err(|source| AuthorityError::Read { path: path.to_path_buf(), source })?;
-        let stored: StoredCa = from_bytes(&bytes).map_err(AuthorityError::Decode)?;
+    pub fn load(path: &Path, node: &NodeKey) -> Result<ClusterCa, CaError> {
+        let bytes =
+            fs::read(path).map_err(|source| CaError::Read { path: path.to_path_buf(), source })?;
+        let stored: StoredCa = from_bytes(&bytes).map_err(CaError::Decode)?;
         let pkcs8 = match &stored.sealed {
             Some(sealed) => {
                 let opened = node.sealing_key(SEALING_PURPOSE).open(&[], sealed);
-                let failed = |source| AuthorityError::Open { path: path.to_path_buf(), source };
+                let failed = |source| CaError::Open { path: path.to_path_buf(), source };
                 opened.map_err(failed)?.expose().to_vec()
             }
             None => stored.pkcs8,
         };
-        let key = NodeKey::from_stored(pkcs8, path).map_err(AuthorityError::Key)?;
-        cluster_id_of(&stored.certificate).map_err(AuthorityError::Certificate)?;
+        let key = NodeKey::from_stored(pkcs8, path).map_err(CaError::Key)?;
+        cluster_id_of(&stored.certificate).map_err(CaError::Certificate)?;
         let ca = ClusterCa { key, certificate: stored.certificate };
         if stored.sealed.is_none() {
             ca.save(path, node)?;
@@ -212,9 +212,9 @@ fn base_params() -> CertificateParams {
     params
 }
 
-fn signing_pair(key: &NodeKey) -> Result<KeyPair, AuthorityError> {
+fn signing_pair(key: &NodeKey) -> Result<KeyPair, CaError> {
     let der = PrivatePkcs8KeyDer::from(key.pkcs8());
-    KeyPair::from_pkcs8_der_and_sign_algo(&der, &rcgen::PKCS_ED25519).map_err(AuthorityError::Sign)
+    KeyPair::from_pkcs8_der_and_sign_algo(&der, &rcgen::PKCS_ED25519).map_err(CaError::Sign)
 }
 
 #[cfg(test)]
@@ -232,12 +232,12 @@ mod tests {
             let peer = peer_of(&der).expect("reads");
             assert_eq!((peer.node_id, peer.role), (key.node_id(), role));
         }
-        let other = NodeKey::generate().expect("a key").node_id();
-        let der = ca.issue(key.public_key(), &other, NodeRole::Full).expect("issues");
+        let other_id = NodeKey::generate().expect("a key").node_id();
+        let der = ca.issue(key.public_key(), &other_id, NodeRole::Full).expect("issues");
         let peer = peer_of(&der);
         assert!(matches!(peer, Err(CertificateError::NameIsNotKey { .. })), "{peer:?}");
-        let result = ca.issue(b"junk", &other, NodeRole::Full);
-        assert!(matches!(result, Err(AuthorityError::PublicKey { bytes: 4, .. })), "{result:?}");
+        let result = ca.issue(b"junk", &other_id, NodeRole::Full);
+        assert!(matches!(result, Err(CaError::PublicKey { bytes: 4, .. })), "{result:?}");
     }
 
     #[test]
@@ -254,9 +254,9 @@ mod tests {
             bytes.windows(plaintext.len()).any(|part| part == plaintext)
         };
         assert!(!holds_key());
-        let other = NodeKey::generate().expect("a key");
-        let result = ClusterCa::load(&path, &other);
-        assert!(matches!(result, Err(AuthorityError::Open { .. })));
+        let other_key = NodeKey::generate().expect("a key");
+        let result = ClusterCa::load(&path, &other_key);
+        assert!(matches!(result, Err(CaError::Open { .. })));
         let early = StoredCa {
             pkcs8: ca.key.pkcs8().to_vec(),
             certificate: ca.certificate.clone(),
@@ -273,7 +273,7 @@ mod tests {
         let der = loaded.issue(key.public_key(), &id, NodeRole::Agent).expect("issues");
         crate::tls::verify_issued(&der, ca.certificate()).expect("by the same authority");
         fs::write(&path, b"junk").expect("writes");
-        assert!(matches!(ClusterCa::load(&path, &node), Err(AuthorityError::Decode(_))));
+        assert!(matches!(ClusterCa::load(&path, &node), Err(CaError::Decode(_))));
     }
 }
 

@@ -188,12 +188,12 @@ fn blocks<'a>(text: &'a str, kind: &str) -> impl Iterator<Item = String> + use<'
     std::iter::from_fn(move || {
         let begins =
             |line: &&str| line.starts_with("-----BEGIN ") && line.trim_end().ends_with(&head);
-        let mut found = format!("{}\n", lines.by_ref().find(begins)?.trim_end());
+        let mut block = format!("{}\n", lines.by_ref().find(begins)?.trim_end());
         for line in lines.by_ref() {
-            found.push_str(line.trim_end());
-            found.push('\n');
+            block.push_str(line.trim_end());
+            block.push('\n');
             if line.starts_with("-----END ") {
-                return Some(found);
+                return Some(block);
             }
         }
         None
@@ -264,9 +264,10 @@ mod tests {
             assert!(verified.is_ok(), "{cluster}: {verified:?}");
             assert_eq!(certificate_pem(chain.last().expect("a chain")), now.certificate);
         }
-        let same = first.cross_sign(&HttpsCa::generate("5").expect("mints")).expect("vouches");
-        let same = HttpsCa::open(&same).expect("opens");
-        assert_eq!(same.cross_certificates.len(), 1);
+        let cross_signed =
+            first.cross_sign(&HttpsCa::generate("5").expect("mints")).expect("vouches");
+        let cross_signed = HttpsCa::open(&cross_signed).expect("opens");
+        assert_eq!(cross_signed.cross_certificates.len(), 1);
     }
 
     #[test]
@@ -291,8 +292,8 @@ mod tests {
             let not_after = leaf.validity().not_after.timestamp();
             assert_eq!(validity(issued.expose()).map(|(_, until)| until), Some(not_after));
         }
-        for bad in ["", "x", "-----BEGIN CERTIFICATE-----"] {
-            assert!(HttpsCa::open(&Secret::new(bad.into())).is_err(), "{bad}");
+        for invalid in ["", "x", "-----BEGIN CERTIFICATE-----"] {
+            assert!(HttpsCa::open(&Secret::new(invalid.into())).is_err(), "{invalid}");
         }
     }
 }

@@ -245,8 +245,8 @@ impl Identity {
     /// # Errors
     /// When a file cannot be written.
     pub fn replace(&self, directory: &Path) -> Result<(), IdentityError> {
-        let both = PendingRenewal { certificate: self.certificate.clone(), ca: self.ca.clone() };
-        let bytes = to_bytes(&both).map_err(IdentityError::Encode)?;
+        let renewal = PendingRenewal { certificate: self.certificate.clone(), ca: self.ca.clone() };
+        let bytes = to_bytes(&renewal).map_err(IdentityError::Encode)?;
         let path = directory.join(RENEWED_FILE);
         write_private(&path, &bytes).map_err(IdentityError::Save)?;
         self.save(directory)?;
@@ -321,13 +321,13 @@ mod tests {
         let load = || Identity::load(dir.path()).expect("reads").expect("is there");
         assert_eq!(load().ca, new.certificate());
         // Simulate a crash after the CA file was written but before the certificate file was.
-        let both =
+        let renewal =
             PendingRenewal { certificate: renewed.certificate.clone(), ca: renewed.ca.clone() };
-        let left = dir.path().join(RENEWED_FILE);
-        fs::write(&left, to_bytes(&both).expect("encodes")).expect("writes");
+        let pending_path = dir.path().join(RENEWED_FILE);
+        fs::write(&pending_path, to_bytes(&renewal).expect("encodes")).expect("writes");
         fs::write(dir.path().join(CERTIFICATE_FILE), identity(&key, &old).certificate).expect("w");
         assert_eq!(load().certificate, renewed.certificate);
-        assert!(!left.exists());
+        assert!(!pending_path.exists());
     }
 
     fn identity(key: &NodeKey, ca: &ClusterCa) -> Identity {
@@ -349,8 +349,8 @@ mod tests {
         assert_eq!(generated.node_id().as_str().len(), 64);
         assert_eq!(generated.public_key().len(), SPKI_PREFIX.len() + KEY_BYTES);
         assert_eq!(generated.node_id(), node_id_of(generated.public_key()));
-        let left: Vec<_> = fs::read_dir(path.parent().expect("deep")).expect("reads").collect();
-        assert_eq!(left.len(), 1, "{left:?}");
+        let entries: Vec<_> = fs::read_dir(path.parent().expect("deep")).expect("reads").collect();
+        assert_eq!(entries.len(), 1, "{entries:?}");
     }
 
     #[test]
@@ -367,12 +367,12 @@ mod tests {
 
     #[test]
     fn signatures_verify_only_with_their_key_and_message() {
-        let (key, other) =
+        let (key, other_key) =
             (NodeKey::generate().expect("a key"), NodeKey::generate().expect("a key"));
         let signature = key.sign(b"text");
         assert!(verify_signature(key.public_key(), b"text", &signature));
         assert!(!verify_signature(key.public_key(), b"test", &signature));
-        assert!(!verify_signature(other.public_key(), b"text", &signature));
+        assert!(!verify_signature(other_key.public_key(), b"text", &signature));
         assert!(!verify_signature(&key.public_key()[1..], b"text", &signature));
         assert!(!verify_signature(b"", b"text", &signature));
     }
@@ -397,17 +397,17 @@ mod tests {
 
     #[test]
     fn mismatched_parts_are_rejected() {
-        let (key, other) =
+        let (key, other_key) =
             (NodeKey::generate().expect("a key"), NodeKey::generate().expect("a key"));
-        let (ca, foreign) =
+        let (ca, foreign_ca) =
             (ClusterCa::generate("c1").expect("ca"), ClusterCa::generate("c1").expect("ca"));
-        let good = identity(&key, &ca);
-        let result = Identity::new(other, good.certificate.clone(), good.ca.clone());
+        let valid = identity(&key, &ca);
+        let result = Identity::new(other_key, valid.certificate.clone(), valid.ca.clone());
         assert!(matches!(result, Err(IdentityError::OtherKey { .. })), "{result:?}");
-        let foreign = foreign.certificate().to_vec();
-        let result = Identity::new(key.clone(), good.certificate.clone(), foreign);
+        let foreign_ca = foreign_ca.certificate().to_vec();
+        let result = Identity::new(key.clone(), valid.certificate.clone(), foreign_ca);
         assert!(matches!(result, Err(IdentityError::NotIssued(_))), "{result:?}");
-        let result = Identity::new(key, b"junk".to_vec(), good.ca);
+        let result = Identity::new(key, b"junk".to_vec(), valid.ca);
         assert!(matches!(result, Err(IdentityError::Certificate(_))), "{result:?}");
     }
 

@@ -156,13 +156,13 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Decodes exactly `want` hex digits.
-fn digits(part: &'static str, text: &str, want: usize) -> Result<Vec<u8>, TokenError> {
+/// Decodes exactly `expected_len` hex digits.
+fn digits(part: &'static str, text: &str, expected_len: usize) -> Result<Vec<u8>, TokenError> {
     if let Some(found) = text.chars().find(|c| !c.is_ascii_hexdigit()) {
         return Err(TokenError::Character { part, found });
     }
-    if text.len() != want {
-        return Err(TokenError::Length { part, got: text.len(), want });
+    if text.len() != expected_len {
+        return Err(TokenError::Length { part, got: text.len(), want: expected_len });
     }
     // Cannot fail: all characters are hex digits, and their number is even.
     Ok(hex::decode(text).expect("an even number of hex digits"))
@@ -198,41 +198,41 @@ mod tests {
 
     #[test]
     fn each_mistake_has_its_own_error() {
-        let good = token().to_string();
-        let mistyped = good.replace("-ababab", "-abacab");
-        let length = |part, got, want| Err(TokenError::Length { part, got, want });
+        let valid = token().to_string();
+        let mistyped = valid.replace("-ababab", "-abacab");
+        let length = |part, got, expected| Err(TokenError::Length { part, got, want: expected });
         let cases: [(String, Result<JoinToken, TokenError>); 10] = [
             (String::new(), Err(TokenError::Prefix)),
             ("SWMTKN-1-ab-cd".into(), Err(TokenError::Prefix)),
             ("BRAMBLE".into(), Err(TokenError::Prefix)),
-            (good.replace("-1-", "-2-"), Err(TokenError::Version("2".into()))),
+            (valid.replace("-1-", "-2-"), Err(TokenError::Version("2".into()))),
             ("BRAMBLE-1-".into(), length("CA hash", 0, CA_HEX)),
-            (good[..80].into(), length("secret", 5, SECRET_HEX)),
-            (good[..good.len() - 1].into(), length("secret", SECRET_HEX - 1, SECRET_HEX)),
-            (format!("{good}0"), length("secret", SECRET_HEX + 1, SECRET_HEX)),
+            (valid[..80].into(), length("secret", 5, SECRET_HEX)),
+            (valid[..valid.len() - 1].into(), length("secret", SECRET_HEX - 1, SECRET_HEX)),
+            (format!("{valid}0"), length("secret", SECRET_HEX + 1, SECRET_HEX)),
             (mistyped, Err(TokenError::Checksum)),
             (
-                good.replace("-ababab", "-abOcab"),
+                valid.replace("-ababab", "-abOcab"),
                 Err(TokenError::Character { part: "CA hash", found: 'O' }),
             ),
         ];
-        for (text, want) in cases {
-            assert_eq!(text.parse::<JoinToken>(), want, "{text:?}");
+        for (text, expected) in cases {
+            assert_eq!(text.parse::<JoinToken>(), expected, "{text:?}");
         }
     }
 
     #[test]
     fn any_single_wrong_digit_is_noticed() {
-        let good = token().to_string();
-        for at in PREFIX.len()..good.len() {
-            let mut bytes = good.clone().into_bytes();
+        let valid = token().to_string();
+        for at in PREFIX.len()..valid.len() {
+            let mut bytes = valid.clone().into_bytes();
             bytes[at] = match bytes[at] {
                 b'-' => continue,
                 b'0' => b'1',
                 _ => b'0',
             };
-            let bad = String::from_utf8(bytes).expect("ASCII");
-            assert_eq!(bad.parse::<JoinToken>(), Err(TokenError::Checksum), "digit {at}");
+            let mistyped = String::from_utf8(bytes).expect("ASCII");
+            assert_eq!(mistyped.parse::<JoinToken>(), Err(TokenError::Checksum), "digit {at}");
         }
     }
 

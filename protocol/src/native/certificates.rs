@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/https-authority`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HttpsAuthority {
+pub struct HttpsCaResponse {
     /// PEM.
     pub certificate: String,
 }

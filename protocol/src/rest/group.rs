@@ -26,14 +26,14 @@ impl GroupUpdate {
     /// Whether the request has only `id` and at most one of the exclusive keys `version` and
     /// `scaleBy`.
     pub fn has_only_exclusive_key(&self) -> bool {
-        let others = GroupUpdate {
+        let other_fields = GroupUpdate {
             id: Field::Absent,
             scale_by_ppm: Field::Absent,
             version: Field::Absent,
             ..self.clone()
         };
-        others == GroupUpdate::default()
-            && !(self.scale_by_ppm.is_given() && self.version.is_given())
+        other_fields == GroupUpdate::default()
+            && !(self.scale_by_ppm.is_specified() && self.version.is_specified())
     }
 }
 

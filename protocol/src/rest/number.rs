@@ -193,12 +193,12 @@ mod tests {
     fn decimals_round_trip() {
         for text in ["0.1", "128", "0.25", "65", "1.7", "0.000001", "4095.9999999", "333.333"] {
             let bytes = scaled(&number(text), MIB).unwrap();
-            let written = serde_json::to_string(&Decimal::from_bytes(bytes)).unwrap();
-            assert_eq!(scaled(&number(&written), MIB).unwrap(), bytes, "{text} -> {written}");
+            let serialized = serde_json::to_string(&Decimal::from_bytes(bytes)).unwrap();
+            assert_eq!(scaled(&number(&serialized), MIB).unwrap(), bytes, "{text} -> {serialized}");
         }
         for bytes in [1, 2, 1023, 1025, MIB - 1, MIB + 1, 3 * MIB / 7, 1 << 40 | 1] {
-            let written = serde_json::to_string(&Decimal::from_bytes(bytes)).unwrap();
-            assert_eq!(scaled(&number(&written), MIB).unwrap(), bytes, "{written}");
+            let serialized = serde_json::to_string(&Decimal::from_bytes(bytes)).unwrap();
+            assert_eq!(scaled(&number(&serialized), MIB).unwrap(), bytes, "{serialized}");
         }
         let text = |d: Decimal| serde_json::to_string(&d).unwrap();
         assert_eq!(text(Decimal::from_bytes(scaled(&number("0.1"), MIB).unwrap())), "0.1");

@@ -112,13 +112,13 @@ fn item(w: QueuedApp<'_>) -> QueueItemJson {
 /// Returns a row for every reason, in order. `processed` is the number of offers not declined for
 /// an earlier reason.
 pub fn funnel(offers: u64, declined: &[(&str, u64)]) -> Vec<RejectJson> {
-    let mut left = offers;
+    let mut remaining = offers;
     REASONS
         .iter()
         .map(|&reason| {
             let sum: u64 = declined.iter().filter(|(r, _)| *r == reason).map(|(_, n)| n).sum();
-            let row = RejectJson { reason, declined: sum.min(left), processed: left };
-            left -= row.declined;
+            let row = RejectJson { reason, declined: sum.min(remaining), processed: remaining };
+            remaining -= row.declined;
             row
         })
         .collect()
@@ -132,13 +132,16 @@ mod tests {
     fn the_funnel_narrows() {
         let rows = funnel(5, &[("InsufficientMemory", 2), ("UnfulfilledConstraint", 1)]);
         assert_eq!(rows.len(), REASONS.len());
-        let of = |reason| rows.iter().find(|r| r.reason == reason).unwrap().clone();
-        assert_eq!(of("UnfulfilledRole").processed, 5);
+        let row_for = |reason| rows.iter().find(|r| r.reason == reason).unwrap().clone();
+        assert_eq!(row_for("UnfulfilledRole").processed, 5);
         assert_eq!(
-            (of("UnfulfilledConstraint").declined, of("InsufficientCpus").processed),
+            (row_for("UnfulfilledConstraint").declined, row_for("InsufficientCpus").processed),
             (1, 4)
         );
-        assert_eq!((of("InsufficientMemory").declined, of("InsufficientDisk").processed), (2, 2));
+        assert_eq!(
+            (row_for("InsufficientMemory").declined, row_for("InsufficientDisk").processed),
+            (2, 2)
+        );
         // The remaining count saturates at zero if there are more declines than offers.
         assert_eq!(funnel(1, &[("InsufficientCpus", 9)])[9].processed, 0);
     }

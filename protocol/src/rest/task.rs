@@ -138,8 +138,8 @@ pub fn last_failure(app_id: &AppId, failure: &TaskFailure) -> TaskFailureJson {
 
 /// Returns a task's own IP address, or the host's address if the task uses host networking.
 pub fn ip_addresses(task: &Task) -> Vec<IpAddressJson> {
-    let runs = task.state == TaskState::Running;
-    let host = Some(&task.reach.ip).filter(|ip| runs && !ip.is_empty());
+    let is_running = task.state == TaskState::Running;
+    let host = Some(&task.reach.ip).filter(|ip| is_running && !ip.is_empty());
     task.ip.as_ref().or(host).iter().map(|ip| ip_address(ip)).collect()
 }
 

@@ -27,7 +27,7 @@ impl<T> Field<T> {
     }
 
     /// Whether a value was given.
-    pub fn is_given(&self) -> bool {
+    pub fn is_specified(&self) -> bool {
         matches!(self, Field::Given(_))
     }
 }
@@ -110,12 +110,12 @@ impl AppUpdate {
 
     /// Whether only `version` and `id` are given (otherwise `version` is an error in an update).
     pub fn has_only_version_and_id(&self) -> bool {
-        let bare = AppUpdate {
+        let minimal = AppUpdate {
             id: self.id.clone(),
             version: self.version.clone(),
             ..AppUpdate::default()
         };
-        *self == bare
+        *self == minimal
     }
 }
 

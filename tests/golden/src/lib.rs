@@ -44,9 +44,9 @@ pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
         }
         collect_names(sample, &mut covered);
     }
-    let fresh: Vec<Value> = sampler::samples::<T>().iter().map(to_value).collect();
+    let current: Vec<Value> = sampler::samples::<T>().iter().map(to_value).collect();
     let mut names = BTreeSet::new();
-    fresh.iter().for_each(|sample| collect_names(sample, &mut names));
+    current.iter().for_each(|sample| collect_names(sample, &mut names));
     let added: BTreeSet<String> = &names - &covered;
     if added.is_empty() && !stored.is_empty() {
         return;
@@ -56,7 +56,7 @@ pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
         "{name} has no golden encoding for {added:?}; run the test with BRAMBLE_UPDATE_GOLDEN=1"
     );
     let is_first = stored.is_empty();
-    stored.extend(fresh.into_iter().filter(|sample| {
+    stored.extend(current.into_iter().filter(|sample| {
         let before = covered.len();
         collect_names(sample, &mut covered);
         is_first || covered.len() > before

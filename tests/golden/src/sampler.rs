@@ -13,14 +13,14 @@ type Kind = (&'static str, &'static [&'static str]);
 
 /// Returns values of `T` that together use every variant of every enum in it.
 pub fn samples<T: DeserializeOwned>() -> Vec<T> {
-    let (mut sampler, mut samples, mut idle) = (Sampler::default(), Vec::new(), 0);
-    while idle < IDLE_ROUNDS {
+    let (mut sampler, mut samples, mut idle_rounds) = (Sampler::default(), Vec::new(), 0);
+    while idle_rounds < IDLE_ROUNDS {
         let before = sampler.covered.len();
         let sample = T::deserialize(&mut sampler).expect("the type accepts an invented value");
-        idle += 1;
+        idle_rounds += 1;
         if samples.is_empty() || sampler.covered.len() > before {
             samples.push(sample);
-            idle = 0;
+            idle_rounds = 0;
         }
     }
     samples
@@ -157,8 +157,8 @@ impl<'de> de::SeqAccess<'de> for Items<'_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.0.checked_sub(1) else { return Ok(None) };
-        self.0 = left;
+        let Some(remaining) = self.0.checked_sub(1) else { return Ok(None) };
+        self.0 = remaining;
         seed.deserialize(&mut *self.1).map(Some)
     }
 }

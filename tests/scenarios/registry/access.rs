@@ -97,8 +97,8 @@ fn a_secret_of_the_app_is_its_login() {
         failure["message"].as_str().map(str::to_string)
     });
     assert!(failure.contains("secret 'registry/login'"), "{failure}");
-    let right = json!({"username": "berry", "password": PASSWORD});
-    put(&node, "registry/login", login(right).as_bytes());
+    let credentials = json!({"username": "berry", "password": PASSWORD});
+    put(&node, "registry/login", login(credentials).as_bytes());
     says(&node, "keeper", "secret");
     assert!(!failure.contains(PASSWORD) && !node.log().contains(PASSWORD));
     nothing_is_written(&node);
@@ -131,11 +131,11 @@ fn bearer_tokens_work_with_and_without_credentials() {
     let tokens = Some((realm.to_string(), certificate));
     let protection = Protection { tokens, ..Protection::default() };
     let registry = RunningRegistry::start(&node, "localhost:5000", &protection);
-    let [free, closed] = ["free:1", "not/free:1"].map(|name| registry.image(name));
-    push(&node, &speaker("free"), &free, &["--dest-creds", "berry:thorn:y"]);
+    let [public, closed] = ["free:1", "not/free:1"].map(|name| registry.image(name));
+    push(&node, &speaker("free"), &public, &["--dest-creds", "berry:thorn:y"]);
     push(&node, &speaker("closed"), &closed, &["--dest-creds", "berry:thorn:y"]);
 
-    runs(&node, "free", &free, "free");
+    runs(&node, "free", &public, "free");
     is_denied(&node, &closed);
     credentials(&logins, &registry.address, "berry", "smooth");
     is_denied(&node, &closed);
@@ -184,7 +184,7 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
         ..Protection::default()
     };
     let trusted_cert = certificate("known", ADDRESS);
-    let other = certificate("other", ADDRESS);
+    let other_certificate = certificate("other", ADDRESS);
     let wrong_host = certificate("elsewhere", "10.77.0.2");
     let trusted = directory.path().join("trusted.pem");
     let cas = ["known-ca.pem", "elsewhere-ca.pem"];
@@ -200,7 +200,7 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
         };
         [
             start(ADDRESS, 5000, &trusted_cert),
-            start(ADDRESS, 5001, &other),
+            start(ADDRESS, 5001, &other_certificate),
             start(ADDRESS, 5002, &wrong_host),
             start("localhost", 5003, &trusted_cert),
         ]
@@ -221,10 +221,10 @@ fn an_insecure_registry_uses_plain_http() {
     }
     let address = format!("{ADDRESS}:5000");
     // Plain HTTP must also work on a host without a trust store.
-    let empty = tempfile::tempdir().expect("a directory can be made");
+    let empty_dir = tempfile::tempdir().expect("a directory can be made");
     let builder = Node::builder().arg("--insecure-registries").arg(&address);
     let builder =
-        builder.env("SSL_CERT_DIR", empty.path()).env("SSL_CERT_FILE", "/dev/null".as_ref());
+        builder.env("SSL_CERT_DIR", empty_dir.path()).env("SSL_CERT_FILE", "/dev/null".as_ref());
     let (node, registries) = node_with_address(builder, |node| {
         let start = |port| {
             let address = format!("{ADDRESS}:{port}");

@@ -63,11 +63,11 @@ fn the_right_platform_of_an_index_runs() {
         let index: Value = serde_json::from_str(&succeed(inspect)).expect("skopeo prints JSON");
         assert_eq!(index["manifests"].as_array().map(Vec::len), Some(2), "{index}");
         runs(&node, id, &image, "right");
-        is_listed_for_this_machine(&node, &image);
+        assert_listed_for_host_platform(&node, &image);
     }
 }
 
-fn is_listed_for_this_machine(node: &Node, image: &str) {
+fn assert_listed_for_host_platform(node: &Node, image: &str) {
     let platform = format!("linux/{}", host_architecture());
     let listed = listed(node);
     let line = listed.lines().find(|line| line.starts_with(image));
@@ -122,7 +122,7 @@ fn layouts_load_with_any_compression() {
             None => archive,
         };
         load(&node, &archive, &image);
-        is_listed_for_this_machine(&node, &image);
+        assert_listed_for_host_platform(&node, &image);
         runs(&node, message, &image, message);
     }
 }
@@ -139,6 +139,6 @@ fn a_multi_platform_layout_loads_the_host_platform() {
     let to = format!("oci-archive:{}:{image}", archive.display());
     skopeo_copy(&node, &["--all"], &format!("oci:{}:{image}", layout.display()), &to);
     load(&node, &archive, image);
-    is_listed_for_this_machine(&node, image);
+    assert_listed_for_host_platform(&node, image);
     runs(&node, "both", image, "right");
 }

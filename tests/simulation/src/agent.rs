@@ -47,13 +47,13 @@ impl AgentNode {
     pub async fn run(
         self,
         net: Net,
-        me: NodeIndex,
+        node_index: NodeIndex,
         masters: Arc<Vec<NodeId>>,
         planted: Option<Planted>,
     ) {
-        let port = Port::new(net, me);
+        let port = Port::new(net, node_index);
         let (sender, mut inbox) = mpsc::unbounded_channel();
-        port.net.connect(me, sender);
+        port.net.connect(node_index, sender);
         let (ledger, contents) = self.ledger_disk.open().expect("its own ledger is readable");
         let (driver, boot_id) = (Arc::new(self.host.clone()), self.host.boot_id());
         let (reconciler, reconciling) =
@@ -63,7 +63,7 @@ impl AgentNode {
         tokio::spawn(maintain_session(self.record, reconciling, port.clone(), masters, planted));
         while let Some(packet) = inbox.recv().await {
             if let Some(Packet::Open { line, .. }) = port.take(packet) {
-                port.net.finish(line, me);
+                port.net.finish(line, node_index);
             }
         }
     }
@@ -84,7 +84,7 @@ async fn maintain_session(
     loop {
         let mut stream = port.dial(master_index);
         if planted == Some(Planted::RunTwice) {
-            stream = planted::forget_removals(stream, reconciling.clone());
+            stream = planted::ignore_removals(stream, reconciling.clone());
         }
         let (receive, send) = split(stream);
         let mut welcomed = false;

@@ -77,16 +77,16 @@ pub struct Client {
 impl Client {
     pub fn new(
         net: Net,
-        me: NodeIndex,
+        node_index: NodeIndex,
         masters: usize,
         rng: StdRng,
         mut bootstrap_commands: Vec<Command>,
     ) -> Self {
         let (sender, inbox) = unbounded_channel();
-        net.connect(me, sender);
+        net.connect(node_index, sender);
         bootstrap_commands.reverse();
         Self {
-            me,
+            me: node_index,
             masters,
             net,
             rng,
@@ -313,8 +313,8 @@ impl Kind {
                 app.constraints = vec![constraint("rack", Operator::Cluster, Some("r1"))];
             }
             Kind::Failing => {
-                let lasts = rng.random_range(300..4_000);
-                app.cmd = Some(format!("run {lasts} ms"));
+                let lifetime_ms = rng.random_range(300..4_000);
+                app.cmd = Some(format!("run {lifetime_ms} ms"));
             }
         }
         app

@@ -55,13 +55,13 @@ pub fn set_now(now: Duration) {
 
 /// Returns the time since the start of the run. Inside a node, uses the clock of its runtime.
 pub fn now() -> Duration {
-    let world = Duration::from_nanos(NOW_NS.load(Ordering::Relaxed));
+    let world_time = Duration::from_nanos(NOW_NS.load(Ordering::Relaxed));
     if tokio::runtime::Handle::try_current().is_err() {
-        return world;
+        return world_time;
     }
     // The runtime's clock was initialized from this clock, so both show the same time.
     let instant = tokio::time::Instant::now().into_std();
-    BEGIN.get().map_or(world, |begin| instant.saturating_duration_since(*begin))
+    BEGIN.get().map_or(world_time, |begin| instant.saturating_duration_since(*begin))
 }
 
 /// The time of the run at which monotonic clocks show `ms` milliseconds.

@@ -71,8 +71,8 @@ impl Faults {
             }
             2 => {
                 self.planned.push((at, Fault::RemoveMaster(master)));
-                let back = at + Duration::from_millis(rng.random_range(DURATION_MS));
-                self.planned.push((back, Fault::Restart(master)));
+                let restart_at = at + Duration::from_millis(rng.random_range(DURATION_MS));
+                self.planned.push((restart_at, Fault::Restart(master)));
             }
             _ => {}
         }
@@ -109,14 +109,14 @@ impl Faults {
         }
         let mut soon = |ms: std::ops::Range<u64>| Duration::from_millis(self.rng.random_range(ms));
         let crash = now + soon(5..25);
-        let back = crash + soon(1..20);
+        let restart_at = crash + soon(1..20);
         let (isolate_at, together) = (now + soon(10..30), now + soon(1_000..2_500));
         self.planned.push((crash, Fault::Crash(voter)));
-        self.planned.push((back, Fault::Restart(voter)));
+        self.planned.push((restart_at, Fault::Restart(voter)));
         for third in (0..self.masters).filter(|third| *third != voter && *third != candidate) {
-            self.planned.push((back, Fault::Restart(third)));
-            self.planned.push((back, Fault::Heal(voter, third)));
-            self.planned.push((back, Fault::Heal(third, voter)));
+            self.planned.push((restart_at, Fault::Restart(third)));
+            self.planned.push((restart_at, Fault::Heal(voter, third)));
+            self.planned.push((restart_at, Fault::Heal(third, voter)));
         }
         self.isolate(isolate_at, together, candidate);
     }
@@ -142,9 +142,9 @@ impl Faults {
                 self.cut(now, until, node, other);
             }
             8 => {
-                let half: Vec<bool> = (0..self.nodes).map(|_| self.rng.random_bool(0.5)).collect();
+                let sides: Vec<bool> = (0..self.nodes).map(|_| self.rng.random_bool(0.5)).collect();
                 for a in 0..self.nodes {
-                    for b in (0..self.nodes).filter(|b| half[a] != half[*b]) {
+                    for b in (0..self.nodes).filter(|b| sides[a] != sides[*b]) {
                         self.cut(now, until, a, b);
                     }
                 }

@@ -94,18 +94,18 @@ impl SimulatedHost {
 
     /// Terminates the containers whose exit time or lease expiry has passed.
     pub fn advance(&self, now: Duration) {
-        let mut moved = false;
+        let mut changed = false;
         for b in self.processes().values_mut().filter(|b| b.is_alive()) {
             if b.lease_ends.is_some_and(|due| due <= now) {
                 b.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
-                moved = true;
+                changed = true;
             }
             if let Some((_, exit)) = b.exit.as_ref().filter(|(due, _)| *due <= now) {
                 b.ended = Some(exit.clone());
-                moved = true;
+                changed = true;
             }
         }
-        if moved {
+        if changed {
             self.0.changed.send_modify(|n| *n += 1);
         }
     }
@@ -128,8 +128,8 @@ impl Container for SimulatedContainer {
             return Err(TerminalStatus::failed("it is gone"));
         };
         b.started = true;
-        if let (Some(lasts), None) = (b.lifetime, &b.exit) {
-            b.exit = Some((determinism::now() + lasts, exit(1, false)));
+        if let (Some(lifetime), None) = (b.lifetime, &b.exit) {
+            b.exit = Some((determinism::now() + lifetime, exit(1, false)));
         }
         Ok(())
     }
@@ -149,8 +149,8 @@ impl Container for SimulatedContainer {
     }
 
     async fn stop(&self, grace_ms: u64) {
-        let takes = rand::rng().random_range(0..=STOP_MS_MAX.min(grace_ms));
-        let due = determinism::now() + Duration::from_millis(takes);
+        let delay_ms = rand::rng().random_range(0..=STOP_MS_MAX.min(grace_ms));
+        let due = determinism::now() + Duration::from_millis(delay_ms);
         if let Some(b) = self.host.processes().get_mut(&self.id)
             && b.exit.as_ref().is_none_or(|(before, _)| *before > due)
         {
@@ -208,8 +208,8 @@ impl Driver for SimulatedHost {
     }
 
     async fn fetch(&self, _: &Assignment, _: Progress<'_>) -> Result<(), TerminalStatus> {
-        let takes = rand::rng().random_range(0..=FETCH_MS_MAX);
-        tokio::time::sleep(Duration::from_millis(takes)).await;
+        let delay_ms = rand::rng().random_range(0..=FETCH_MS_MAX);
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         Ok(())
     }
 
@@ -218,8 +218,8 @@ impl Driver for SimulatedHost {
         task: &Assignment,
         (): (),
     ) -> Result<SimulatedContainer, TerminalStatus> {
-        let takes = rand::rng().random_range(0..=CREATE_MS_MAX);
-        tokio::time::sleep(Duration::from_millis(takes)).await;
+        let delay_ms = rand::rng().random_range(0..=CREATE_MS_MAX);
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
         let restarted = !created().insert(task.task_id.clone());
         if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
@@ -249,16 +249,16 @@ impl Driver for SimulatedHost {
         &self,
         _: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
-        let found = |(id, b): (&TaskId, &Process)| {
+        let recovered = |(id, b): (&TaskId, &Process)| {
             let container = SimulatedContainer { host: self.clone(), id: id.clone() };
-            let found = match &b.ended {
+            let recovered = match &b.ended {
                 Some(exit) => RecoveredTask::Exited(ContainerExit::Exited(exit.clone())),
                 None if b.started => RecoveredTask::Running(container),
                 None => RecoveredTask::Created(container),
             };
-            (id.clone(), found)
+            (id.clone(), recovered)
         };
-        self.processes().iter().map(found).collect()
+        self.processes().iter().map(recovered).collect()
     }
 
     async fn sweep(&self, _: BTreeSet<TaskId>) {}

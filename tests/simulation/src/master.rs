@@ -113,13 +113,13 @@ impl MasterNode {
     pub async fn run(
         self,
         net: Net,
-        me: NodeIndex,
+        node_index: NodeIndex,
         nodes: Arc<Vec<NodeId>>,
         masters: Arc<Vec<NodeId>>,
         founds: bool,
         planted: Option<Planted>,
     ) {
-        let port = Port::new(net, me);
+        let port = Port::new(net, node_index);
         let (sender, mut inbox) = mpsc::unbounded_channel();
         register(&self.dir, self.disk.clone());
         let mut config = ConsensusConfig::new(&self.dir, self.id.clone());
@@ -166,9 +166,9 @@ impl MasterNode {
         };
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
-        let inside = MasterHandles { consensus: consensus.clone(), store };
-        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(inside);
-        port.net.connect(me, sender);
+        let handles = MasterHandles { consensus: consensus.clone(), store };
+        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(handles);
+        port.net.connect(node_index, sender);
         while let Some(packet) = inbox.recv().await {
             match port.take(packet) {
                 Some(Packet::Request { from, id, body }) => {
@@ -255,7 +255,7 @@ async fn run_leader_loops(
             return;
         }
         term.cancel();
-        dispatcher.end_all_sessions();
+        dispatcher.close_all_sessions();
         loops.await.expect("the loops end");
         watch.await.expect("the watch ends");
     }

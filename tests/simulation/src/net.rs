@@ -163,9 +163,9 @@ impl Net {
     }
 
     /// Partitions or heals the link in this direction.
-    pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, cut: bool) {
+    pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, partitioned: bool) {
         let mut inner = self.lock();
-        match cut {
+        match partitioned {
             true => inner.partitions.insert((from, to)),
             false => inner.partitions.remove(&(from, to)),
         };
@@ -250,18 +250,18 @@ impl Inner {
             return (false, delay);
         }
         // QUIC retransmits lost packets, unless the connection is lost as well.
-        let again = Duration::from_millis(self.rng.random_range(RETRANSMIT_MS));
-        (self.rng.random_ratio(1, 3), delay + again)
+        let retransmit_delay = Duration::from_millis(self.rng.random_range(RETRANSMIT_MS));
+        (self.rng.random_ratio(1, 3), delay + retransmit_delay)
     }
 
-    fn push(&mut self, line: u64, from: NodeIndex, what: Segment) {
+    fn push(&mut self, line: u64, from: NodeIndex, segment: Segment) {
         let (_, delay) = self.sample_loss_and_delay();
         let due = self.now + delay;
         let Some(line) = self.streams.get_mut(&line) else { return };
         let to = usize::from(line.endpoints[0] == from);
         // Streams keep their order: nothing arrives before what was sent earlier.
         let due = line.in_flight[to].back().map_or(due, |(before, _)| due.max(*before));
-        line.in_flight[to].push_back((due, what));
+        line.in_flight[to].push_back((due, segment));
     }
 
     fn deliver_packet(&mut self, from: NodeIndex, to: NodeIndex, packet: Packet) {
@@ -293,13 +293,13 @@ impl Inner {
         line.silent_since = None;
         for side in 0..2 {
             while line.in_flight[side].front().is_some_and(|(due, _)| *due <= now) {
-                let Some((_, what)) = line.in_flight[side].pop_front() else { break };
-                arrived.push((line.endpoints[1 - side], line.endpoints[side], what));
+                let Some((_, segment)) = line.in_flight[side].pop_front() else { break };
+                arrived.push((line.endpoints[1 - side], line.endpoints[side], segment));
             }
         }
-        for (from, to, what) in arrived {
-            let is_end = matches!(what, Segment::End);
-            let packet = match what {
+        for (from, to, segment) in arrived {
+            let is_end = matches!(segment, Segment::End);
+            let packet = match segment {
                 Segment::Open => Packet::Open { line: id, from },
                 Segment::Bytes(body) => Packet::Bytes { line: id, body },
                 Segment::End => Packet::End { line: id },
@@ -313,8 +313,9 @@ impl Inner {
     }
 
     fn streams_of(&self, node_index: NodeIndex) -> Vec<u64> {
-        let of_place = self.streams.iter().filter(|(_, line)| line.endpoints.contains(&node_index));
-        of_place.map(|(id, _)| *id).collect()
+        let node_streams =
+            self.streams.iter().filter(|(_, line)| line.endpoints.contains(&node_index));
+        node_streams.map(|(id, _)| *id).collect()
     }
 
     /// Closes both ends of a lost connection.

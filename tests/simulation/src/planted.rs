@@ -14,7 +14,7 @@ use bramble_protocol::message::ToAgent;
 use std::sync::Arc;
 use tokio::io::{DuplexStream, copy, duplex, split};
 
-/// Buffer size in [`forget_removals`].
+/// Buffer size in [`ignore_removals`].
 const PIPE_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,13 +81,13 @@ impl Planted {
 /// Returns the state machine, with the bug if it is enabled.
 pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     match planted {
-        Some(Planted::StaleOffer) => apply_trusting,
+        Some(Planted::StaleOffer) => apply_with_overcommit,
         _ => state_machine::apply,
     }
 }
 
 /// Validates placements as if every agent were ten times as large.
-fn apply_trusting(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
+fn apply_with_overcommit(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
     if !matches!(*entry.command, Command::Assign { .. }) {
         return state_machine::apply(state, entry);
     }
@@ -133,7 +133,7 @@ impl Propose for EarlyAckProposer {
 
 /// Wraps the agent's end of a session so that the agent keeps tasks that a full assignment set
 /// omits.
-pub fn forget_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> DuplexStream {
+pub fn ignore_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> DuplexStream {
     let (local, remote) = duplex(PIPE_BYTES);
     tokio::spawn(async move {
         let (mut from_master, mut to_master) = split(master);

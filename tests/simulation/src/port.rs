@@ -44,8 +44,8 @@ impl Drop for RequestGuard<'_> {
 }
 
 impl Port {
-    pub fn new(net: Net, me: NodeIndex) -> Arc<Self> {
-        Arc::new(Self { net, me, pending: Mutex::default(), streams: Mutex::default() })
+    pub fn new(net: Net, node_index: NodeIndex) -> Arc<Self> {
+        Arc::new(Self { net, me: node_index, pending: Mutex::default(), streams: Mutex::default() })
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
@@ -62,7 +62,7 @@ impl Port {
             pending.waiting.insert(id, sender);
             id
         };
-        let _asked = RequestGuard(self, id);
+        let _guard = RequestGuard(self, id);
         self.net.send(self.me, to, Packet::Request { from: self.me, id, body });
         match response.await {
             Ok(body) => body,
@@ -94,11 +94,11 @@ impl Port {
         remote: DuplexStream,
         mut incoming: mpsc::UnboundedReceiver<Option<Vec<u8>>>,
     ) {
-        let (mut read, mut write) = split(remote);
+        let (mut reader, mut write) = split(remote);
         let outward = async {
             let mut bytes = vec![0; PIPE_BYTES];
             loop {
-                match tokio::time::timeout(KEEP_ALIVE, read.read(&mut bytes)).await {
+                match tokio::time::timeout(KEEP_ALIVE, reader.read(&mut bytes)).await {
                     Ok(Ok(count @ 1..)) => self.net.write(line, self.me, &bytes[..count]),
                     Ok(_) => return,
                     Err(_) => self.net.write(line, self.me, &[]),

@@ -133,13 +133,13 @@ impl Run {
     fn until(
         &mut self,
         max: Duration,
-        what: &str,
+        description: &str,
         ready: impl Fn(&World) -> bool,
     ) -> Result<(), String> {
         let deadline = self.world.now + max;
         while !ready(&self.world) {
             if self.world.now > deadline {
-                return Err(self.failed("liveness", &format!("{what}: not within {max:?}")));
+                return Err(self.failed("liveness", &format!("{description}: not within {max:?}")));
             }
             self.tick()?;
         }

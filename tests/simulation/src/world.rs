@@ -170,7 +170,7 @@ impl World {
     /// Returns whether the cluster is bootstrapped and all masters are voters.
     pub fn is_formed(&self) -> bool {
         let voters = |master: &MasterNode| {
-            let members = master.running().map(|inside| Members(inside.consensus).members());
+            let members = master.running().map(|handles| Members(handles.consensus).members());
             let members = members.unwrap_or_default();
             members.iter().filter(|member| member.raft_role == RaftRole::Voter).count()
         };
@@ -229,7 +229,7 @@ impl World {
     pub fn readmit_removed(&self) {
         let removed = |id: &NodeId| {
             let mut insides = self.masters.iter().filter_map(MasterNode::running);
-            insides.any(|inside| inside.store.read(|state| state.removed.contains_key(id)))
+            insides.any(|handles| handles.store.read(|state| state.removed.contains_key(id)))
         };
         if self.now.as_millis().is_multiple_of(500) {
             let node_indexes = (0..MASTERS).filter(|node_index| removed(&node_id(*node_index)));
@@ -241,7 +241,7 @@ impl World {
     /// Proposes a command on each master that considers itself the leader, without waiting.
     fn propose(&self, command: Command) {
         for (master, node) in self.masters.iter().zip(&self.nodes) {
-            let leader = master.running().filter(|inside| inside.consensus.is_leader());
+            let leader = master.running().filter(|handles| handles.consensus.is_leader());
             if let (Some(leader), Some(runtime)) = (leader, &node.runtime) {
                 let command = command.clone();
                 runtime.spawn(async move { leader.consensus.propose(command).await });

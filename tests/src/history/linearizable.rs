@@ -28,14 +28,14 @@ struct Interval {
 pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
     let closed = close(history)?;
     let Err(furthest) = search(&closed, initial) else { return Ok(()) };
-    let mut around: Vec<&Operation> = history.iter().collect();
-    around.sort_by_key(|operation| operation.invoked);
+    let mut sorted: Vec<&Operation> = history.iter().collect();
+    sorted.sort_by_key(|operation| operation.invoked);
     // The earliest end of a request that the longest order does not contain.
     let stuck = closed.iter().filter(|c| !furthest.contains(&c.origin)).map(|c| c.to).min();
     let stuck = stuck.unwrap_or_default();
-    let position = around.iter().filter(|operation| operation.invoked <= stuck).count();
+    let position = sorted.iter().filter(|operation| operation.invoked <= stuck).count();
     let first = position.saturating_sub(SHOWN_MAX / 2);
-    let lines: Vec<String> = around
+    let lines: Vec<String> = sorted
         .iter()
         .skip(first)
         .take(SHOWN_MAX)
@@ -165,15 +165,15 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
             Kind::Write(written) => Some(written),
             Kind::Read(read) => (read == value).then_some(value),
         };
-        let mut then = done.clone();
-        then[request / 64] |= 1 << (request % 64);
+        let mut next_done = done.clone();
+        next_done[request / 64] |= 1 << (request % 64);
         match after {
-            Some(after) if been.insert((then.clone(), after)) => {
+            Some(after) if been.insert((next_done.clone(), after)) => {
                 order.push((request, value));
                 if order.len() > longest.len() {
                     longest = order.iter().map(|(number, _)| *number).collect();
                 }
-                (done, value) = (then, after);
+                (done, value) = (next_done, after);
                 timeline.lift(request);
                 cursor = timeline.next[HEAD];
             }

@@ -110,8 +110,8 @@ impl Lab {
 
     /// The number of the host with this name.
     pub fn named(&self, name: &str) -> usize {
-        let found = self.plans.iter().position(|plan| plan.name == name);
-        found.unwrap_or_else(|| panic!("no host is called {name}"))
+        let index = self.plans.iter().position(|plan| plan.name == name);
+        index.unwrap_or_else(|| panic!("no host is called {name}"))
     }
 
     pub fn address(&self, host: usize) -> &str {
@@ -167,13 +167,13 @@ impl Lab {
     }
 
     /// Starts or stops dropping the host's outgoing packets.
-    pub fn mute(&self, host: usize, on: bool) {
-        self.switch.mute(host, on);
+    pub fn drop_outgoing(&self, host: usize, enabled: bool) {
+        self.switch.drop_outgoing(host, enabled);
     }
 
     /// Starts or stops dropping the host's incoming packets.
-    pub fn drop_incoming(&self, host: usize, on: bool) {
-        self.switch.drop_incoming(self.pid(host), on);
+    pub fn drop_incoming(&self, host: usize, enabled: bool) {
+        self.switch.drop_incoming(self.pid(host), enabled);
     }
 
     /// Split the hosts into groups that cannot reach each other. A host in no group reaches all.

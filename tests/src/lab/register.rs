@@ -109,9 +109,9 @@ impl Clients {
         Duration::from_nanos(wait)
     }
 
-    /// Waits until `more` further requests have completed.
-    pub fn wait_for_requests(&self, more: usize) {
-        let enough = self.so_far().len() + more;
+    /// Waits until `additional` further requests have completed.
+    pub fn wait_for_requests(&self, additional: usize) {
+        let enough = self.so_far().len() + additional;
         crate::eventually("more requests", || (self.so_far().len() >= enough).then_some(()));
     }
 
@@ -141,11 +141,11 @@ impl Client {
         }
     }
 
-    fn random_below(&mut self, below: u64) -> u64 {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.rng_state ^= self.rng_state << 13;
         self.rng_state ^= self.rng_state >> 7;
         self.rng_state ^= self.rng_state << 17;
-        self.rng_state % below
+        self.rng_state % bound
     }
 
     fn now(&self) -> u64 {

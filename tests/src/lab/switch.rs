@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 pub const CARD: &str = "eth0";
 /// The NAT interface that VirtualBox gives every guest: it has the same address everywhere and no
 /// route to the other guests.
-pub const NAT_CARD: &str = "nat0";
+pub const NAT_INTERFACE: &str = "nat0";
 const NAT_ADDRESS: &str = "10.0.2.15/24";
 const NAT_GATEWAY: &str = "10.0.2.2";
 /// These chains get packets before those of bramble.
@@ -79,9 +79,9 @@ impl Switch {
         inside(self.anchor.id(), "ip", &old).stderr(Stdio::null()).status().expect("ip runs");
         let switch_pid = self.anchor.id();
         if nat {
-            self.cable(&format!("n{host}"), pid, NAT_CARD);
-            must(inside(pid, "ip", &format!("addr add {NAT_ADDRESS} dev {NAT_CARD}")));
-            must(inside(pid, "ip", &format!("link set {NAT_CARD} up")));
+            self.cable(&format!("n{host}"), pid, NAT_INTERFACE);
+            must(inside(pid, "ip", &format!("addr add {NAT_ADDRESS} dev {NAT_INTERFACE}")));
+            must(inside(pid, "ip", &format!("link set {NAT_INTERFACE} up")));
             must(inside(pid, "ip", &format!("route add default via {NAT_GATEWAY}")));
         }
         let port = format!("p{host}");
@@ -111,14 +111,14 @@ impl Switch {
     }
 
     /// Drop all packets from the host; those to it arrive.
-    pub fn mute(&self, host: usize, on: bool) {
-        let rules = if on { vec!["drop".to_string()] } else { Vec::new() };
+    pub fn drop_outgoing(&self, host: usize, enabled: bool) {
+        let rules = if enabled { vec!["drop".to_string()] } else { Vec::new() };
         filter(self.anchor.id(), &format!("mute{host}"), &format!("p{host}"), &rules);
     }
 
     /// Drop all packets to the host (whose network `pid` holds), or none.
-    pub fn drop_incoming(&self, pid: u32, on: bool) {
-        let rules = if on { vec!["drop".to_string()] } else { Vec::new() };
+    pub fn drop_incoming(&self, pid: u32, enabled: bool) {
+        let rules = if enabled { vec!["drop".to_string()] } else { Vec::new() };
         filter(pid, "deaf", CARD, &rules);
     }
 
@@ -131,13 +131,13 @@ impl Switch {
     /// Limit the cable to so many kilobits per second in each direction; `None` removes the limit.
     pub fn slow(&self, host: usize, pid: u32, kilobits: Option<u32>) {
         for (network, device) in [(self.anchor.id(), format!("p{host}")), (pid, CARD.to_string())] {
-            let what = match kilobits {
+            let qdisc = match kilobits {
                 Some(rate) => {
                     format!("replace dev {device} root tbf rate {rate}kbit burst 4kb latency 300ms")
                 }
                 None => format!("del dev {device} root"),
             };
-            must(inside(network, "tc", &format!("qdisc {what}")));
+            must(inside(network, "tc", &format!("qdisc {qdisc}")));
         }
     }
 }

@@ -123,8 +123,8 @@ impl Active {
         }
         // The proxy's traffic is not forwarded, so the firewall's rules for open ports apply to it.
         let forwards = !self.firewall.denies(Hook::Forward);
-        let none = PortMaps::new();
-        match self.nft.replace(if forwards { maps } else { &none }).await {
+        let empty = PortMaps::new();
+        match self.nft.replace(if forwards { maps } else { &empty }).await {
             Ok(()) => {
                 (self.table_written, self.table_alert) = (true, None);
                 Ok(forwards)
@@ -148,10 +148,10 @@ impl PortPublisher {
     pub fn new(
         nft: NftPublisher,
         publish_mode: PublishMode,
-        watched: watch::Sender<PortMaps>,
+        port_maps: watch::Sender<PortMaps>,
     ) -> PortPublisher {
         PortPublisher {
-            watched,
+            watched: port_maps,
             desired: Mutex::new(DesiredPorts { maps: PortMaps::new(), generation: 0 }),
             active: tokio::sync::Mutex::new(Active {
                 nft,

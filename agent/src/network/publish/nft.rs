@@ -23,9 +23,13 @@ pub struct NftPublisher {
 
 impl NftPublisher {
     /// Creates a publisher for the containers on `bridge`.
-    pub fn new(bridge: &str, subnet: Subnet, others: Vec<(Ipv4Addr, Ipv4Addr)>) -> NftPublisher {
+    pub fn new(
+        bridge: &str,
+        subnet: Subnet,
+        remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
+    ) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
-        NftPublisher { bridge, subnet, remote_ranges: others, table }
+        NftPublisher { bridge, subnet, remote_ranges, table }
     }
 
     /// Returns chains that immediately reject connections to containers on other nodes, to which
@@ -105,8 +109,8 @@ table ip {table} {{
     /// # Errors
     /// nft is missing, or the kernel rejects the table.
     pub async fn replace(&self, maps: &PortMaps) -> Result<(), PublishError> {
-        let written = nft(&self.script(maps)).await;
-        written.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
+        let result = nft(&self.script(maps)).await;
+        result.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
         // Enable this only after writing the table, whose `guard` chain blocks container access to
         // the host's loopback.
         fs::write(self.route_localnet(), "1")
@@ -139,7 +143,7 @@ table ip {table} {{
 
     /// Returns whether another process has removed the table.
     pub fn is_lost(&self) -> bool {
-        has_table(&format!("ip {}", self.table)).is_ok_and(|has| !has)
+        has_table(&format!("ip {}", self.table)).is_ok_and(|exists| !exists)
     }
 
     pub async fn close(&self) {

@@ -62,9 +62,9 @@ impl ProxyPublisher {
     /// # Errors
     /// A port cannot be bound.
     pub async fn replace(&self, maps: PortMaps) -> Result<(), PublishError> {
-        let mut served = self.served.lock().await;
+        let mut proxies = self.served.lock().await;
         let mut stopped = Vec::new();
-        served.retain(|key, port| {
+        proxies.retain(|key, port| {
             let keep = maps.get(key) == Some(&port.to);
             if !keep {
                 // Swap in a no-op task, because a field cannot be moved out of a type that
@@ -81,7 +81,7 @@ impl ProxyPublisher {
             let _ = task.await;
         }
         for (&(transport, port), &to) in &maps {
-            let is_served = served.contains_key(&(transport, port));
+            let is_served = proxies.contains_key(&(transport, port));
             if is_served || (self.only_ipv6 && transport == Transport::Udp) {
                 continue;
             }
@@ -92,7 +92,7 @@ impl ProxyPublisher {
                     PublishError::Listen { transport, port, source }
                 }
             })?;
-            served.insert((transport, port), ProxiedPort { to, task });
+            proxies.insert((transport, port), ProxiedPort { to, task });
         }
         Ok(())
     }

@@ -49,8 +49,8 @@ fn has_nft() -> bool {
 }
 
 fn tables() -> String {
-    let listed = Command::new("nft").args(["list", "tables"]).output();
-    listed.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default()
+    let output = Command::new("nft").args(["list", "tables"]).output();
+    output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default()
 }
 
 fn is_on_host(name: &str) -> bool {
@@ -155,7 +155,12 @@ async fn lifecycle(mode: PublishMode) {
     restart(&directory, mode, &mut one, first.ip, &ports).await;
 }
 
-async fn assert_reachable(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, mode: PublishMode) {
+async fn assert_reachable(
+    one: &NetnsProcess,
+    two: &NetnsProcess,
+    first: Ipv4Addr,
+    mode: PublishMode,
+) {
     let mut outside = NetnsProcess::outside().await;
     outside.serve("outside", 80, 53).await;
     for ip in [LOCALHOST, HOST_IP] {
@@ -195,7 +200,9 @@ async fn conflicts(network: &Network) {
     );
     let result = network.attach(&task("three"), third.pid(), &[port(18_080, 80, true)], None).await;
     match result {
-        Err(NetworkError::PortPublished { port: 18_080, by, .. }) => assert_eq!(by, task("one")),
+        Err(NetworkError::PortPublished { port: 18_080, by: owner, .. }) => {
+            assert_eq!(owner, task("one"))
+        }
         other => panic!("{other:?}"),
     }
     let on_host = NetnsProcess::start_on_host();
@@ -222,7 +229,10 @@ async fn restart(
     assert_eq!(adopted.ip, ip);
     network.prune(&[task("one")]).await.expect("prunes");
     assert_eq!(name_of(host_http(LOCALHOST, 18_080).await), "one");
-    assert!(!network.close().await.expect("checks for attached tasks"), "a task is still attached to the bridge");
+    assert!(
+        !network.close().await.expect("checks for attached tasks"),
+        "a task is still attached to the bridge"
+    );
 
     let third = NetnsProcess::start();
     let attached = network.attach(&task("three"), third.pid(), &[], None).await.expect("attaches");
@@ -281,8 +291,9 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         let network = network(&directory, PublishMode::Auto);
         let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
-        let share = Some(SubnetAssignment { number: 1, assigned: 3 });
-        let neighbor = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
+        let assignment = Some(SubnetAssignment { number: 1, assigned: 3 });
+        let neighbor =
+            network.attach(&task("two"), two.pid(), &[], assignment).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
         assert!(
             old.contains(before.ip) && old.contains(neighbor.ip),
@@ -291,8 +302,10 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
         network.detach(&task("one")).await.expect("detaches");
         network.detach(&task("two")).await.expect("detaches");
         (one, two) = (NetnsProcess::start(), NetnsProcess::start());
-        let first = network.attach(&task("one"), one.pid(), &[], share).await.expect("attaches");
-        let second = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
+        let first =
+            network.attach(&task("one"), one.pid(), &[], assignment).await.expect("attaches");
+        let second =
+            network.attach(&task("two"), two.pid(), &[], assignment).await.expect("attaches");
         assert_eq!(first.ip, Ipv4Addr::new(10, 228, 4, 2));
         one.serve("one", 80, 53).await;
         assert_eq!(name_of(two.inside(move || http(first.ip, 80)).await), "one");

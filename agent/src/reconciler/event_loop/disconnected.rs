@@ -61,9 +61,9 @@ impl<P: Driver> Reconciler<P> {
     /// Extends the lease to `until_ms`. Never shortens it.
     pub(super) fn renew(&self, until_ms: u64) {
         self.connectivity.lease.send_if_modified(|current| {
-            let later = *current < until_ms;
+            let extended = *current < until_ms;
             *current = until_ms.max(*current);
-            later
+            extended
         });
     }
 
@@ -85,8 +85,8 @@ impl<P: Driver> Reconciler<P> {
         let tasks = self.task_states.snapshot();
         let due =
             tasks.iter().filter_map(|(id, observed)| self.due(id, *observed, without_ms)).min()?;
-        let left = due.saturating_sub(crate::clock::uptime_ms());
-        Some(Duration::from_millis(left).min(POLL_INTERVAL))
+        let remaining = due.saturating_sub(crate::clock::uptime_ms());
+        Some(Duration::from_millis(remaining).min(POLL_INTERVAL))
     }
 
     /// Starts and stops the tasks that are due.
@@ -160,15 +160,15 @@ impl<P: Driver> Reconciler<P> {
 /// Returns the assignment for restarting a task that has run before. Its files and image are
 /// already on this node, so downloads are disabled in case the network is down.
 pub(super) fn without_downloads(task: Arc<Assignment>) -> Arc<Assignment> {
-    let mut again = (*task).clone();
-    let containers = again.spec.pod.iter_mut().map(|container| &mut container.spec);
+    let mut offline = (*task).clone();
+    let containers = offline.spec.pod.iter_mut().map(|container| &mut container.spec);
     for spec in containers {
         spec.fetch.clear();
         spec.image.iter_mut().for_each(|image| image.force_pull = false);
     }
-    again.spec.fetch.clear();
-    again.spec.image.iter_mut().for_each(|image| image.force_pull = false);
-    Arc::new(again)
+    offline.spec.fetch.clear();
+    offline.spec.image.iter_mut().for_each(|image| image.force_pull = false);
+    Arc::new(offline)
 }
 
 #[cfg(test)]

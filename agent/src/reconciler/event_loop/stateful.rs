@@ -39,7 +39,7 @@ impl<P: Driver> Reconciler<P> {
     /// Returns whether to keep an assignment that the leader has removed. A node that is shutting
     /// down keeps a stopped stateful task until its successor arrives, so that it can start one at
     /// boot.
-    pub(super) fn keeps_for_boot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
+    pub(super) fn retains_across_reboot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
         let Some(task) = self.task_table.assignments.get(id).filter(|_| self.shutting_down) else {
             return false;
         };

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 
 impl<P: Driver> Reconciler<P> {
     pub(super) async fn take_over(&mut self) {
-        let mut found = self.driver.recover(&self.task_table.assignments).await;
-        let ids: BTreeSet<TaskId> = found
+        let mut recovered = self.driver.recover(&self.task_table.assignments).await;
+        let ids: BTreeSet<TaskId> = recovered
             .keys()
             .chain(self.task_table.assignments.keys())
             .chain(self.task_table.records.keys())
@@ -26,7 +26,7 @@ impl<P: Driver> Reconciler<P> {
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
             let record = self.task_table.records.get(&id);
-            let was_found = found.remove(&id);
+            let was_found = recovered.remove(&id);
             let traces = was_found.is_some();
             match recovery(assignment.as_deref(), record, was_found, self.task_table.boot_id()) {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),

@@ -18,17 +18,17 @@ pub fn owners(
 /// Groups recovered containers by pod. Other containers are passed through unchanged.
 pub fn assemble<C: Container>(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-    mut found: BTreeMap<TaskId, RecoveredTask<C>>,
+    mut recovered: BTreeMap<TaskId, RecoveredTask<C>>,
 ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<C>>> {
     let mut assembled = BTreeMap::new();
     for (id, pod) in assignments.iter().filter(|(_, task)| !task.spec.pod.is_empty()) {
-        let parts = pod.spec.pod.iter().map(|task| found.remove(&task.task_id)).collect();
-        if let Some(found) = joined(pod, parts) {
-            assembled.insert(id.clone(), found);
+        let parts = pod.spec.pod.iter().map(|task| recovered.remove(&task.task_id)).collect();
+        if let Some(recovered) = joined(pod, parts) {
+            assembled.insert(id.clone(), recovered);
         }
     }
-    let ones = found.into_iter().map(|(id, found)| {
-        let found = match found {
+    let ones = recovered.into_iter().map(|(id, recovered)| {
+        let recovered = match recovered {
             RecoveredTask::Created(container) => {
                 RecoveredTask::Created(TaskContainers::One(container))
             }
@@ -38,7 +38,7 @@ pub fn assemble<C: Container>(
             RecoveredTask::Exited(exit) => RecoveredTask::Exited(exit),
             RecoveredTask::Dead => RecoveredTask::Dead,
         };
-        (id, found)
+        (id, recovered)
     });
     assembled.extend(ones);
     assembled
@@ -70,7 +70,7 @@ fn joined<C: Container>(
             Some(RecoveredTask::Dead) | None => PodPart::Exited(ContainerExit::ExecutorDied),
         })
         .collect();
-    if let Some(exits) = all_ended(&parts) {
+    if let Some(exits) = exits_if_all_exited(&parts) {
         return Some(RecoveredTask::Exited(ContainerExit::Pod(exits)));
     }
     let containers = TaskContainers::Pod(Pod::new(pod, parts));
@@ -89,7 +89,7 @@ fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
     }
 }
 
-fn all_ended<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
+fn exits_if_all_exited<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
     let endings: Option<Vec<Option<ContainerExit>>> = parts
         .iter()
         .map(|part| match part {

@@ -11,7 +11,7 @@ pub(in crate::reconciler) fn merge_container_statuses(
     state: TaskState,
     message: &str,
 ) -> Vec<ContainerStatus> {
-    let fresh = |task: &PodTask| ContainerStatus {
+    let initial_status = |task: &PodTask| ContainerStatus {
         name: task.name.clone(),
         state: TaskState::Staging,
         message: String::new(),
@@ -19,7 +19,7 @@ pub(in crate::reconciler) fn merge_container_statuses(
         exit_code: None,
     };
     let mut containers: Vec<ContainerStatus> = match previous {
-        [] => pod.iter().map(fresh).collect(),
+        [] => pod.iter().map(initial_status).collect(),
         previous => previous.to_vec(),
     };
     for container in &mut containers {

@@ -42,8 +42,8 @@ fn seen(agent: &Agent, id: &str) -> Option<ObservedState> {
 
 async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskStatus {
     let is = |s: &TaskStatus| s.containers.iter().any(|c| c.name == name && c.state == state);
-    let found = agent.until(|waiting| waiting.iter().any(is)).await;
-    found.into_iter().find(is).unwrap()
+    let statuses = agent.until(|waiting| waiting.iter().any(is)).await;
+    statuses.into_iter().find(is).unwrap()
 }
 
 #[tokio::test]
@@ -52,10 +52,10 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let host: Arc<FakeHost> = Arc::default();
     let agent = running(&directory, &host).await;
     exit(&host, "p-a", 0);
-    let half = until_container(&agent, "a", Finished).await;
+    let status = until_container(&agent, "a", Finished).await;
     let exited = "Command exited with status 0";
-    assert_eq!((half.state, half.containers[0].exit_code), (Running, Some(0)));
-    assert_eq!(container_states(&half), [("a", Finished, exited), ("b", Running, "")]);
+    assert_eq!((status.state, status.containers[0].exit_code), (Running, Some(0)));
+    assert_eq!(container_states(&status), [("a", Finished, exited), ("b", Running, "")]);
     let sights = ["p", "p-a", "p-b"].map(|id| seen(&agent, id));
     assert_eq!(
         sights,
@@ -202,8 +202,8 @@ async fn pod_health_combines_the_checks_of_all_containers() {
     assert_eq!(probed, BTreeSet::from(["p-a", "p-b"].map(TaskId::new)));
     // An exited container is no longer probed, and its health no longer counts.
     exit(&host, "p-a", 0);
-    let half = until_container(&agent, "a", Finished).await;
-    assert_eq!((half.healthy, half.containers[0].healthy), (Some(true), Some(true)));
+    let partial = until_container(&agent, "a", Finished).await;
+    assert_eq!((partial.healthy, partial.containers[0].healthy), (Some(true), Some(true)));
     agent.leave().await;
 }
 
@@ -221,12 +221,12 @@ async fn an_unhealthy_container_stops_its_pod() {
     agent.leave().await;
 }
 
-/// Restarts the agent of a running pod, with the host's containers in the states `found`. Returns
+/// Restarts the agent of a running pod, with the host's containers in the states `containers`. Returns
 /// the new agent, with all earlier statuses acknowledged.
 async fn restarted(
     host: &Arc<FakeHost>,
     directory: &tempfile::TempDir,
-    found: HostContainers,
+    containers: HostContainers,
 ) -> Agent {
     let agent = running(directory, host).await;
     for status in agent.waiting() {
@@ -236,7 +236,7 @@ async fn restarted(
     agent.leave().await;
     host.with(|state| {
         state.log.clear();
-        state.found = found.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
+        state.found = containers.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
     });
     Agent::start(directory.path(), host, "boot").await
 }
@@ -245,8 +245,8 @@ async fn restarted(
 async fn a_restarted_agent_adopts_the_containers() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();
-    let found: HostContainers = &[("p-a", "running"), ("p-b", "running")];
-    let agent = restarted(&host, &directory, found).await;
+    let containers: HostContainers = &[("p-a", "running"), ("p-b", "running")];
+    let agent = restarted(&host, &directory, containers).await;
     agent.settle().await;
     assert_eq!(agent.waiting(), [], "nothing new is reported");
     assert_eq!(host.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
@@ -262,10 +262,10 @@ async fn a_restarted_agent_adopts_the_containers() {
 async fn a_restarted_agent_detects_exited_containers() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();
-    let found: HostContainers = &[("p-a", "finished"), ("p-b", "running")];
-    let agent = restarted(&host, &directory, found).await;
-    let half = until_container(&agent, "a", Finished).await;
-    assert_eq!((half.state, half.containers[1].state), (Running, Running));
+    let containers: HostContainers = &[("p-a", "finished"), ("p-b", "running")];
+    let agent = restarted(&host, &directory, containers).await;
+    let partial = until_container(&agent, "a", Finished).await;
+    assert_eq!((partial.state, partial.containers[1].state), (Running, Running));
     assert_eq!(host.log(), ["resize(1048576) p-b"]);
     exit(&host, "p-b", 0);
     agent.until_state("p", Finished).await;
@@ -282,18 +282,18 @@ async fn a_restarted_agent_detects_exited_containers() {
         (&[("p-a", "running")], Failed, "container b: executor died"),
         (&[("p-a", "dead"), ("p-b", "dead")], Failed, "executor died"),
     ];
-    for (found, state, message) in cases {
+    for (containers, state, message) in cases {
         let directory = tempfile::tempdir().unwrap();
         let host: Arc<FakeHost> = Arc::default();
-        let agent = restarted(&host, &directory, found).await;
+        let agent = restarted(&host, &directory, containers).await;
         let status = agent.until_state("p", state).await;
-        assert_eq!(status.message, message, "{found:?}");
+        assert_eq!(status.message, message, "{containers:?}");
         assert!(status.containers.iter().all(|c| c.state.is_terminal()), "{status:?}");
         agent.until_logged("clean p-b").await;
         agent.leave().await;
         // The exit is reported once, no matter how often the agent restarts.
         let agent = Agent::start(directory.path(), &host, "boot").await;
-        assert_eq!(agent.waiting().last(), Some(&status), "{found:?}");
+        assert_eq!(agent.waiting().last(), Some(&status), "{containers:?}");
         assert_eq!(seen(&agent, "p"), Some(ObservedState::Exited));
         agent.leave().await;
     }
@@ -307,7 +307,7 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
         (&[("p-a", "created"), ("p-b", "created")], &["start p-a", "start p-b"]),
         (&[("p-a", "running"), ("p-b", "created")], &["start p-a", "start p-b"]),
     ];
-    for (found, done) in cases {
+    for (containers, done) in cases {
         let directory = tempfile::tempdir().unwrap();
         let host: Arc<FakeHost> = Arc::default();
         host.with(|state| state.hold_create = true);
@@ -318,7 +318,7 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
         host.with(|state| {
             state.hold_create = false;
             state.log.clear();
-            state.found = found.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
+            state.found = containers.iter().map(|(id, kind)| (TaskId::new(*id), *kind)).collect();
         });
         let agent = Agent::start(directory.path(), &host, "boot").await;
         agent.until_state("p", Running).await;
@@ -327,7 +327,7 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
             .into_iter()
             .filter(|line| line.starts_with("create") || line.starts_with("start"))
             .collect();
-        assert_eq!(log, done, "{found:?}");
+        assert_eq!(log, done, "{containers:?}");
         agent.leave().await;
     }
 }

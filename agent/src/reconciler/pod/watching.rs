@@ -34,14 +34,15 @@ impl PodWatch {
         gate: &Arc<Semaphore>,
         mut exits: watch::Receiver<PodExits>,
     ) -> Self {
-        let members = pod.spec.pod.iter().zip(split_by_container(resumed, &pod)).map(|(task, resumed)| {
-            let healthy = resumed.healthy;
-            let container = Arc::new(member(&pod, task));
-            let has_health = !container.spec.health_checks.is_empty();
-            let (driver, gate) = (Arc::clone(driver), Arc::clone(gate));
-            let checks = Checks::start(driver, container, ip.clone(), resumed, gate);
-            Member { checks, has_health, healthy }
-        });
+        let members =
+            pod.spec.pod.iter().zip(split_by_container(resumed, &pod)).map(|(task, resumed)| {
+                let healthy = resumed.healthy;
+                let container = Arc::new(member(&pod, task));
+                let has_health = !container.spec.health_checks.is_empty();
+                let (driver, gate) = (Arc::clone(driver), Arc::clone(gate));
+                let checks = Checks::start(driver, container, ip.clone(), resumed, gate);
+                Member { checks, has_health, healthy }
+            });
         let members = members.collect();
         if exits.borrow().exits.iter().any(Option::is_some) {
             exits.mark_changed();
@@ -56,12 +57,12 @@ impl PodWatch {
 
     /// Waits for the next event from any container. Cancel-safe.
     pub(in crate::reconciler) async fn next(&mut self) -> TaskEvent {
-        let verdicts = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
-        let verdict = tokio::select! {
+        let events = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
+        let event = tokio::select! {
             Ok(()) = self.exits.changed() => None,
-            (verdict, at, _) = select_all(verdicts) => Some((at, verdict)),
+            (event, at, _) = select_all(events) => Some((at, event)),
         };
-        match verdict {
+        match event {
             None => self.handle_exits(),
             Some((at, CheckEvent::Changed { healthy, .. })) => self.members[at].healthy = healthy,
             Some((at, CheckEvent::Kill)) => {
@@ -133,9 +134,9 @@ fn split_by_container(resumed: &InitialCheckState, pod: &Assignment) -> Vec<Init
     let mut reported = resumed.probes.clone().unwrap_or_default();
     let part = |task: &bramble_core::model::PodTask| {
         let spec = &task.spec;
-        let fits = reported.health.len() >= spec.health_checks.len()
+        let is_complete = reported.health.len() >= spec.health_checks.len()
             && reported.readiness.len() >= spec.readiness.len();
-        let probes = fits.then(|| ProbeReport {
+        let probes = is_complete.then(|| ProbeReport {
             health: reported.health.drain(..spec.health_checks.len()).collect(),
             readiness: reported.readiness.drain(..spec.readiness.len()).collect(),
             check: None,

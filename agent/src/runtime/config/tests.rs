@@ -225,19 +225,19 @@ fn command_tasks_see_only_what_is_listed() {
 #[test]
 fn users_and_signals_follow_their_precedence() {
     let mut launch = launch(true);
-    let of = |launch: &Launch| configure(launch, &v1_host()).expect("configures");
-    assert_eq!(of(&launch).user.as_deref(), Some("web"));
-    assert_eq!(of(&launch).stop_signal, Some(libc::SIGQUIT));
+    let config_for = |launch: &Launch| configure(launch, &v1_host()).expect("configures");
+    assert_eq!(config_for(&launch).user.as_deref(), Some("web"));
+    assert_eq!(config_for(&launch).stop_signal, Some(libc::SIGQUIT));
     parameter(&mut launch, "user", "other");
     parameter(&mut launch, "stop-signal", "usr1");
-    assert_eq!(of(&launch).user.as_deref(), Some("other"));
-    assert_eq!(of(&launch).stop_signal, Some(libc::SIGUSR1));
+    assert_eq!(config_for(&launch).user.as_deref(), Some("other"));
+    assert_eq!(config_for(&launch).stop_signal, Some(libc::SIGUSR1));
     launch.assignment.spec.user = Some("app".into());
-    assert_eq!(of(&launch).user.as_deref(), Some("app"));
+    assert_eq!(config_for(&launch).user.as_deref(), Some("app"));
     for (text, want) in [("9", Some(9)), ("nonsense", None), ("0", None), ("200", None)] {
         launch.assignment.spec.image.as_mut().expect("image").parameters.clear();
         parameter(&mut launch, "stop-signal", text);
-        assert_eq!(of(&launch).stop_signal, want, "{text}");
+        assert_eq!(config_for(&launch).stop_signal, want, "{text}");
     }
 }
 
@@ -336,13 +336,16 @@ fn pod_directories_need_no_permission_and_follow_their_mode() {
         let configured = oci_config(&launch, &v1_host(), Path::new("/run/t"), "/c").expect("given");
         let config = serde_json::to_value(&configured.spec).expect("encodes");
         let mounts = config["mounts"].as_array().expect("mounts").clone();
-        let of = |path: &str| {
+        let mount_options = |path: &str| {
             let mount = mounts.iter().find(|m| m["destination"] == path).expect("mounted");
             assert_eq!(mount["source"], "/data/sandboxes/pod/html");
             mount["options"].clone()
         };
-        assert_eq!(of("/srv"), json!(["rbind", "nosuid", "nodev", "rw"]));
-        assert_eq!(of("/mnt/mesos/sandbox/relative"), json!(["rbind", "nosuid", "nodev", "rro"]));
+        assert_eq!(mount_options("/srv"), json!(["rbind", "nosuid", "nodev", "rw"]));
+        assert_eq!(
+            mount_options("/mnt/mesos/sandbox/relative"),
+            json!(["rbind", "nosuid", "nodev", "rro"])
+        );
     }
 }
 
@@ -368,12 +371,15 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
         launch.assignment.spec.volumes = vec![persistent, host_volume("data")];
         let config = json_of(&launch, &v1_host());
         let mounts = config["mounts"].as_array().expect("mounts");
-        let of = |path: &str| {
+        let is_writable = |path: &str| {
             let mount = mounts.iter().find(|m| m["destination"] == path).expect("mounted");
             assert_eq!(mount["source"], "/data/volumes/db#data#1");
             strings(&mount["options"]).contains(&"rw")
         };
-        assert!(of("/mnt/mesos/sandbox/data") && !of("/var/lib/db"), "image {image}");
+        assert!(
+            is_writable("/mnt/mesos/sandbox/data") && !is_writable("/var/lib/db"),
+            "image {image}"
+        );
         assert_eq!(crate::runtime::mounts::absent_volume(&launch, &Parameters::default()), None);
         // The task can write to its volumes, so a path inside one could be a symlink to anywhere.
         launch.assignment.spec.volumes[1] = host_volume("data/link");

@@ -40,13 +40,13 @@ impl Leader {
     }
 
     fn of_images(agent: &FakeAgent, images: Arc<Exchange>) -> Leader {
-        let (ours, theirs) = duplex(PIPE_BYTES);
-        let (receive, send) = split(ours);
+        let (agent_end, leader_end) = duplex(PIPE_BYTES);
+        let (receive, send) = split(agent_end);
         let reconciling = agent.handle.clone();
-        let speaking = tokio::spawn(async move {
-            let (receive, send) = split(theirs);
+        let session_task = tokio::spawn(async move {
+            let (receive, send) = split(leader_end);
             let directory = Directory::default();
-            let (bare, (_, hardware)) = (record(), watch::channel(Arc::default()));
+            let (base_record, (_, hardware)) = (record(), watch::channel(Arc::default()));
             let context = MessageContext {
                 reconciling: &reconciling,
                 directory: &directory,
@@ -54,17 +54,17 @@ impl Leader {
                 endpoint: None,
                 hardware: &hardware,
                 withheld: &Withheld::default(),
-                bare: &bare,
+                bare: &base_record,
                 gateway: None,
                 reach: None,
             };
-            exchange_messages(&bare, context, send, receive).await
+            exchange_messages(&base_record, context, send, receive).await
         });
-        Leader { send, receive, session_task: speaking }
+        Leader { send, receive, session_task }
     }
 
-    async fn send_frame(&mut self, what: ToAgent) {
-        write_frame(&mut self.send, &what).await.unwrap();
+    async fn send_frame(&mut self, message: ToAgent) {
+        write_frame(&mut self.send, &message).await.unwrap();
     }
 
     async fn receive_frame(&mut self) -> ToMaster {
@@ -109,9 +109,9 @@ async fn the_handshake_is_hello_then_welcome() {
         (None, Some("the leader closed the session")),
     ];
     for (response, expected) in cases {
-        let (ours, theirs) = duplex(PIPE_BYTES);
+        let (agent_end, leader_end) = duplex(PIPE_BYTES);
         let leader = tokio::spawn(async move {
-            let (mut receive, mut send) = split(ours);
+            let (mut receive, mut send) = split(agent_end);
             let hello = read_frame(&mut receive).await.unwrap();
             assert_eq!(
                 hello,
@@ -126,7 +126,7 @@ async fn the_handshake_is_hello_then_welcome() {
                 write_frame(&mut send, &response).await.unwrap();
             }
         });
-        let (mut receive, mut send) = split(theirs);
+        let (mut receive, mut send) = split(leader_end);
         let greeted = within(handshake(&record(), (7, true), &mut send, &mut receive)).await;
         assert_eq!(greeted.err().map(|error| error.to_string()).as_deref(), expected);
         leader.await.unwrap();
@@ -280,8 +280,8 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
 async fn closing_the_stream_ends_the_session() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
-    let Leader { send, receive, session_task: speaking } = Leader::of(&agent);
+    let Leader { send, receive, session_task } = Leader::of(&agent);
     drop((send, receive));
-    assert!(within(speaking).await.unwrap().is_err());
+    assert!(within(session_task).await.unwrap().is_err());
     agent.leave().await;
 }

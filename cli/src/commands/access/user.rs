@@ -234,11 +234,11 @@ async fn password(name: &str) -> Result<String> {
     if !stdin().is_terminal() {
         return piped_line();
     }
-    let typed = prompt_hidden(&format!("password for {name}: ")).await?;
-    if prompt_hidden("confirm password: ").await? != typed {
+    let input = prompt_hidden(&format!("password for {name}: ")).await?;
+    if prompt_hidden("confirm password: ").await? != input {
         bail!("the passwords do not match; nothing was changed");
     }
-    Ok(typed)
+    Ok(input)
 }
 
 async fn current_password() -> Result<String> {
@@ -313,15 +313,15 @@ mod tests {
 
     #[test]
     fn parses_roles_with_optional_groups() {
-        let of =
+        let parse =
             |specs: &[&str]| parse_roles(&specs.iter().map(|w| w.to_string()).collect::<Vec<_>>());
-        assert_eq!(of(&["view"]).expect("right"), json!({"/": "view"}));
-        let both = of(&["operate:/shop/", "view"]).expect("right");
+        assert_eq!(parse(&["view"]).expect("right"), json!({"/": "view"}));
+        let both = parse(&["operate:/shop/", "view"]).expect("right");
         assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
-        let highest = of(&["operate:/shop", "view:shop"]).expect("right");
+        let highest = parse(&["operate:/shop", "view:shop"]).expect("right");
         assert_eq!(highest, json!({"/shop": "operate"}));
         for invalid in ["all", "View", "/shop", ""] {
-            assert!(of(&[invalid]).is_err(), "{invalid}");
+            assert!(parse(&[invalid]).is_err(), "{invalid}");
         }
     }
 }

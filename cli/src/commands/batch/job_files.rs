@@ -56,9 +56,9 @@ fn in_order<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Va
     for depth in 0_usize.. {
         let is_free =
             |parents: &[String]| parents.iter().all(|p| !pending.contains_key(p.as_str()));
-        let free = pending.iter().filter(|(_, parents)| is_free(parents));
+        let ready = pending.iter().filter(|(_, parents)| is_free(parents));
         let before = depths.len();
-        depths.extend(free.map(|(name, _)| (*name, depth)));
+        depths.extend(ready.map(|(name, _)| (*name, depth)));
         if depths.len() == before {
             break;
         }

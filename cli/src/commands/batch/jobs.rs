@@ -325,8 +325,8 @@ fn why(details: &JobDetails) -> String {
     if job.next.is_none() && !job.schedule.is_empty() && !job.disabled {
         text += "no scheduled runs left\n";
     }
-    let past = details.runs.iter().position(|run| run.ended.is_some());
-    let present = past.unwrap_or(details.runs.len());
+    let first_finished = details.runs.iter().position(|run| run.ended.is_some());
+    let present = first_finished.unwrap_or(details.runs.len());
     for run in details.runs.iter().take(present + 1) {
         let when = run.ended.as_ref().map(|at| format!(" {} ago", since(at))).unwrap_or_default();
         let host = run.host.iter().map(|host| format!(" on {host}")).collect::<String>();
@@ -355,7 +355,7 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
     let details = runs::details(client, job).await?;
     let first = details.runs.first().filter(|run| run.task.is_none());
     let pending_reason = first.map(|run| run.message.clone()).unwrap_or_default();
-    let found = match run {
+    let selected = match run {
         // A pending run has no output.
         None => details.runs.into_iter().find(|run| run.task.is_some()),
         Some(run) => match run.parse::<usize>() {
@@ -363,7 +363,7 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
             Err(_) => details.runs.into_iter().find(|candidate| candidate.id == run),
         },
     };
-    match (found.and_then(|run| run.task), run) {
+    match (selected.and_then(|run| run.task), run) {
         (Some(task), _) => Ok(task),
         (None, None) if pending_reason.is_empty() => {
             bail!("{job} has not run yet. Start it with `bramble job run {job}`")

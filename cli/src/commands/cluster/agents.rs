@@ -215,8 +215,8 @@ mod tests {
         let text = table(&[agent]).render();
         let row = text.lines().nth(1).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();
-        let rest = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];
+        let expected_cells = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];
         assert_eq!(cells[..3], ["pi-1", "0123456789ab", "connected"]);
-        assert_eq!(cells[3..], rest);
+        assert_eq!(cells[3..], expected_cells);
     }
 }

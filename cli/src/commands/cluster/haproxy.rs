@@ -65,21 +65,21 @@ pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u
         print(&configuration(&client.tasks().await?.parse()?))?;
         return Ok(0);
     }
-    let mut written = fs::read_to_string(&args.file).ok();
+    let mut current = fs::read_to_string(&args.file).ok();
     let mut error_reported = false;
     loop {
         match client.tasks().await.map_err(Error::from).and_then(|response| response.parse()) {
             Ok(tasks) => {
                 error_reported = false;
                 let config = configuration(&tasks);
-                if written.as_ref() != Some(&config) {
+                if current.as_ref() != Some(&config) {
                     write(&args.file, &config)?;
                     reload(&args.reload)?;
                     print_best_effort(&format!(
                         "updated {} and reloaded HAProxy\n",
                         args.file.display()
                     ));
-                    written = Some(config);
+                    current = Some(config);
                 }
             }
             // While the API is unavailable, HAProxy keeps its current configuration.
@@ -97,11 +97,11 @@ pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u
 fn write(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     fs::write(&new, text).with_context(|| format!("failed to write {}", new.display()))?;
-    let checked = Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&new).output();
-    let checked =
-        checked.context("failed to run haproxy to validate the config (is it installed?)")?;
-    if !checked.status.success() {
-        let stderr = String::from_utf8_lossy(&checked.stderr).into_owned();
+    let output = Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&new).output();
+    let output =
+        output.context("failed to run haproxy to validate the config (is it installed?)")?;
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         bail!("haproxy rejected {}: {}", new.display(), stderr.trim());
     }
     fs::rename(&new, path).with_context(|| format!("failed to replace {}", path.display()))

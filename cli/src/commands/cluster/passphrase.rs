@@ -28,11 +28,11 @@ pub async fn read(file: Option<&Path>, new: bool) -> Result<Option<Secret>> {
     if !stdin().is_terminal() {
         return Ok(None);
     }
-    let typed = non_empty(prompt_passphrase("passphrase: ").await?)?;
-    if new && prompt_passphrase("confirm passphrase: ").await? != typed.expose() {
+    let input = non_empty(prompt_passphrase("passphrase: ").await?)?;
+    if new && prompt_passphrase("confirm passphrase: ").await? != input.expose() {
         bail!("the passphrases do not match");
     }
-    Ok(Some(typed))
+    Ok(Some(input))
 }
 
 fn non_empty(bytes: Vec<u8>) -> Result<Secret> {

@@ -93,8 +93,8 @@ fn state_label(volume: &VolumeView) -> String {
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
     let volumes = client.volumes().await?.parse()?;
     let belongs_to_app = |volume: &&VolumeView| {
-        let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
-        volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)
+        let is_same_app = |owner: &str| owner.trim_matches('/') == app.trim_matches('/');
+        volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(is_same_app)
     };
     let hosts: BTreeSet<&str> =
         volumes.iter().filter(belongs_to_app).map(|v| v.host.as_str()).collect();

@@ -67,8 +67,8 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
 
 /// Removes the `{"app": ...}` or `{"apps": [...]}` envelope of an API response.
 fn unwrapped(mut value: Value) -> Value {
-    let only = value.as_object().filter(|all| all.len() == 1).and_then(|all| all.keys().next());
-    match only.map(String::as_str) {
+    let only_key = value.as_object().filter(|all| all.len() == 1).and_then(|all| all.keys().next());
+    match only_key.map(String::as_str) {
         Some("app") => value["app"].take(),
         Some("apps") => value["apps"].take(),
         _ => value,

@@ -8,7 +8,7 @@ use crate::commands::batch::runs;
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
-use bramble_compose::{RunWords, Translation};
+use bramble_compose::{ParsedRunArgs, Translation};
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
@@ -90,13 +90,14 @@ async fn print_notes(client: &Client, translation: &Translation) {
 
 /// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
 pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<u8> {
-    let RunWords { options, words: arguments } = match bramble_compose::split_run(&args.arguments) {
-        Ok(read) => read,
-        Err(error) => {
-            note!("bramble: {error:#}");
-            return Ok(runs::EXIT_NO_RUN);
-        }
-    };
+    let ParsedRunArgs { options, words: arguments } =
+        match bramble_compose::split_run(&args.arguments) {
+            Ok(read) => read,
+            Err(error) => {
+                note!("bramble: {error:#}");
+                return Ok(runs::EXIT_NO_RUN);
+            }
+        };
     let has = |name: &str| options.iter().any(|(option, value)| option == name && value == "true");
     if !has("detach") {
         if has("interactive") || has("tty") {
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn distinguishes_docker_files_from_marathon_json() {
-        for (file, content, of_docker) in [
+        for (file, content, is_docker) in [
             ("compose.yaml", "services: {}", true),
             ("x.yml", "{\"services\": {}}", true),
             ("app.json", "{\"id\": \"a\"}", false),
@@ -171,7 +172,7 @@ mod tests {
             ("-", "[{\"id\": \"a\"}]", false),
             ("-", "name: shop\nservices:\n  a: {image: x}", true),
         ] {
-            assert_eq!(is_docker_format(file, content), of_docker, "{file} {content}");
+            assert_eq!(is_docker_format(file, content), is_docker, "{file} {content}");
         }
     }
 }

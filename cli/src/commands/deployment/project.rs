@@ -47,10 +47,10 @@ pub(crate) async fn translate(
     let directory = Some(directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));
     let project_name = project_name.as_deref().map(project_id);
-    let chosen = args.project_name.as_deref().map(project_id);
+    let explicit_name = args.project_name.as_deref().map(project_id);
     let file = translate_into(&directory)?.apps;
     let cluster = Cluster::read(client).await?;
-    let group = match &chosen {
+    let group = match &explicit_name {
         Some(group) => group.clone(),
         None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
     };
@@ -131,7 +131,7 @@ impl Cluster {
         directory: &str,
     ) -> Result<String> {
         let (desired, deployed) = (services(file), self.services_in(directory));
-        let same =
+        let unchanged =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
         let is_alike = !deployed.is_empty() && desired == deployed;
         let has_data = |group: &str| desired.keys().any(|service| self.has_data(group, service));
@@ -151,7 +151,7 @@ impl Cluster {
         if name == directory {
             let shared = desired.keys().filter(|service| deployed.contains_key(*service)).count();
             let is_foreign = shared > 0
-                && (same == 0 || (shared < desired.len() && shared * 2 <= deployed.len()));
+                && (unchanged == 0 || (shared < desired.len() && shared * 2 <= deployed.len()));
             return if is_foreign && has_data(directory) {
                 ambiguous("NAME")
             } else {

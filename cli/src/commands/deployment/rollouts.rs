@@ -45,8 +45,8 @@ pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a 
     let touches = |deployment: &&DeploymentView| {
         deployment.apps.iter().any(|app| app.app.trim_matches('/') == name.trim_matches('/'))
     };
-    let found = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(touches));
-    match found {
+    let matched = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(touches));
+    match matched {
         Some(deployment) => Ok(deployment),
         None => bail!("no deployment of {name} is in progress"),
     }

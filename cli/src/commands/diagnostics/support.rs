@@ -125,10 +125,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
 }
 
 fn without_secrets(value: Value) -> Value {
-    let hidden = |key: &str, value: &Value| HIDDEN.contains(&key) && !value.is_null();
+    let is_sensitive = |key: &str, value: &Value| HIDDEN.contains(&key) && !value.is_null();
     match value {
         Value::Object(fields) => {
-            let fields = fields.into_iter().map(|(key, value)| match hidden(&key, &value) {
+            let fields = fields.into_iter().map(|(key, value)| match is_sensitive(&key, &value) {
                 true => {
                     let redacted = format!("redacted, {} characters", value.to_string().len());
                     (key, Value::String(redacted))

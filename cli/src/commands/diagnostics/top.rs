@@ -73,8 +73,9 @@ fn node_cpu_usage(
     seconds: f64,
 ) -> Vec<(String, f64)> {
     let cpus = |node: &NodeUsageView| {
-        let earlier = previous.iter().find(|entry| entry.id == node.id)?.measured.host.busy_ms;
-        Some(busy(earlier, node.measured.host.busy_ms, seconds))
+        let previous_busy_ms =
+            previous.iter().find(|entry| entry.id == node.id)?.measured.host.busy_ms;
+        Some(busy(previous_busy_ms, node.measured.host.busy_ms, seconds))
     };
     now.iter().map(|entry| (entry.name.clone(), cpus(entry).unwrap_or_default())).collect()
 }
@@ -86,11 +87,11 @@ fn apps(
 ) -> BTreeMap<String, AppRow> {
     let mut rows: BTreeMap<String, AppRow> = BTreeMap::new();
     for node in now {
-        let earlier =
+        let previous_sample =
             previous.iter().find(|entry| entry.id == node.id).map(|entry| &entry.measured);
         for task in &node.measured.tasks {
             let earlier_task =
-                earlier.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
+                previous_sample.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
@@ -102,7 +103,9 @@ fn apps(
             );
         }
         for (app, traffic) in &node.measured.traffic {
-            let Some(earlier_task) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
+            let Some(earlier_task) = previous_sample.and_then(|all| all.traffic.get(app)) else {
+                continue;
+            };
             let rate = |count: fn(&AppTraffic) -> u64| {
                 count(traffic).saturating_sub(count(earlier_task)) as f64 / seconds
             };

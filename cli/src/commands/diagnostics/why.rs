@@ -60,9 +60,10 @@ fn render(why: &Why) -> String {
         ));
     }
     lines.extend(why.scaled.clone());
-    let unread = why.unread_metric.iter();
+    let metric_error = why.unread_metric.iter();
     lines.extend(
-        unread.map(|why| format!("autoscaling is paused because a metric is unavailable: {why}")),
+        metric_error
+            .map(|why| format!("autoscaling is paused because a metric is unavailable: {why}")),
     );
     lines.extend(why.progress.iter().map(|(task, message)| format!("task {task}: {message}")));
     if why.delay_seconds > 0 {

@@ -38,8 +38,8 @@ pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, Contai
             count(pod.scaling.instances) * pod.containers.len();
     }
     for task in &client.tasks().await?.parse()?.tasks {
-        let of_app = counts.entry(task.app_id.clone()).or_default();
-        of_app.add(&ps::state(task), ps::health(task));
+        let app_counts = counts.entry(task.app_id.clone()).or_default();
+        app_counts.add(&ps::state(task), ps::health(task));
     }
     for container in pods::containers(client).await? {
         counts.entry(container.pod).or_default().add(&container.state, container.health);
@@ -53,15 +53,15 @@ pub fn missing<'a>(
     before: &BTreeMap<String, ContainerCounts>,
     now: &BTreeMap<String, ContainerCounts>,
 ) -> Option<&'a str> {
-    let of = |all: &BTreeMap<String, ContainerCounts>, app: &str| {
+    let counts_for = |all: &BTreeMap<String, ContainerCounts>, app: &str| {
         all.get(app).copied().unwrap_or_default()
     };
-    let less = |app: &&String| {
-        let (before, now) = (of(before, app), of(now, app));
-        let less = |now_working: usize, before: usize| now_working < before.min(now.desired);
-        less(now.running, before.running) || less(now.healthy, before.healthy)
+    let degraded = |app: &&String| {
+        let (before, now) = (counts_for(before, app), counts_for(now, app));
+        let degraded = |now_working: usize, before: usize| now_working < before.min(now.desired);
+        degraded(now.running, before.running) || degraded(now.healthy, before.healthy)
     };
-    apps.iter().find(less).map(String::as_str)
+    apps.iter().find(degraded).map(String::as_str)
 }
 
 #[cfg(test)]

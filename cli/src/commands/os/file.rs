@@ -42,8 +42,8 @@ impl UpdateFile {
         let bytes =
             file.metadata().await.with_context(|| format!("failed to read {display_path}"))?.len();
         let mut head = Vec::new();
-        let read = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
-        read.with_context(|| format!("failed to read {display_path}"))?;
+        let result = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
+        result.with_context(|| format!("failed to read {display_path}"))?;
         let Some(head) = parse(&head) else {
             bail!(
                 "{display_path} is not an update file. Use the .update file that `bramble-image \

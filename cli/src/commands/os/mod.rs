@@ -56,20 +56,22 @@ fn table(views: &[OsView]) -> String {
         let row = match &view.slots {
             None => {
                 let message = view.message.clone().unwrap_or_default();
-                let none = || "-".to_string();
-                vec![view.host.clone(), none(), none(), none(), none(), message]
+                let dash = || "-".to_string();
+                vec![view.host.clone(), dash(), dash(), dash(), dash(), message]
             }
             Some(slots) => {
-                let unconfirmed = slots.trial_seconds_left.map(|left| {
-                    format!("unconfirmed; reverts to slot {} in {left} s", slots.default)
+                let unconfirmed = slots.trial_seconds_left.map(|seconds_left| {
+                    format!("unconfirmed; reverts to slot {} in {seconds_left} s", slots.default)
                 });
-                let spare = slots.spare_version.as_deref();
+                let spare_version = slots.spare_version.as_deref();
                 vec![
                     view.host.clone(),
                     slots.board.clone(),
                     slots.version.clone(),
                     slots.slot.clone(),
-                    spare.unwrap_or(if slots.writing { "being written" } else { "empty" }).into(),
+                    spare_version
+                        .unwrap_or(if slots.writing { "being written" } else { "empty" })
+                        .into(),
                     unconfirmed.unwrap_or_default(),
                 ]
             }

@@ -80,24 +80,24 @@ impl NodeUpdate<'_> {
         let before = retry(|| container_counts(self.client)).await?;
         let pinned_apps = match self.drain().await {
             Ok(pinned_apps) => pinned_apps,
-            Err(error) => return Err(self.back_out(error).await),
+            Err(error) => return Err(self.undrain_after_error(error).await),
         };
         // Check again, because the previous steps may have taken minutes.
         if let Err(error) = guard::check(self.client, &self.id).await {
-            return Err(self.back_out(error).await);
+            return Err(self.undrain_after_error(error).await);
         }
-        let spare = if self.slots.slot == "a" { "b" } else { "a" };
-        self.report(&format!("rebooting into slot {spare}"));
+        let spare_slot = if self.slots.slot == "a" { "b" } else { "a" };
+        self.report(&format!("rebooting into slot {spare_slot}"));
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that an operator drained stays drained.
         let will_undrain = self.stage.drained.load(Ordering::Relaxed);
         let reboot = self.client.try_os_image(&self.id, self.is_local, !will_undrain);
         let result = with_timeout(read(reboot)).await;
         if let Err(error) = result
-            && !self.is_going_down().await
+            && !self.is_rebooting().await
         {
             self.stage.restarts.store(false, Ordering::Relaxed);
-            return Err(self.back_out(error).await);
+            return Err(self.undrain_after_error(error).await);
         }
         if self.is_local {
             self.report(
@@ -106,7 +106,7 @@ impl NodeUpdate<'_> {
             );
             return Ok(());
         }
-        match self.wait(spare).await? {
+        match self.wait(spare_slot).await? {
             BootState::New => {}
             BootState::FellBack => {
                 let error = anyhow!(
@@ -115,7 +115,7 @@ impl NodeUpdate<'_> {
                     self.host,
                     self.slots.slot
                 );
-                return Err(self.back_out(error).await);
+                return Err(self.undrain_after_error(error).await);
             }
             BootState::NotYet => {
                 let message = format!(
@@ -178,7 +178,7 @@ impl NodeUpdate<'_> {
     }
 
     /// Undrains the node after an error and returns that error.
-    async fn back_out(&self, error: Error) -> Error {
+    async fn undrain_after_error(&self, error: Error) -> Error {
         match self.undrain().await {
             Ok(()) => error,
             Err(undrain_error) => error.context(format!("{undrain_error:#}")),
@@ -197,7 +197,7 @@ impl NodeUpdate<'_> {
             return Ok(());
         }
         let mut last = None;
-        for left in (0..UPLOAD_ATTEMPTS).rev() {
+        for attempts_left in (0..UPLOAD_ATTEMPTS).rev() {
             self.check_slot().await?;
             match self.upload_once().await? {
                 Upload::Done => break,
@@ -211,7 +211,7 @@ impl NodeUpdate<'_> {
                     if rejection.is_none() && self.was_written().await {
                         break;
                     }
-                    if left == 0 {
+                    if attempts_left == 0 {
                         return Err(error);
                     }
                     self.report("retrying");
@@ -333,7 +333,7 @@ impl NodeUpdate<'_> {
     }
 
     /// Returns whether the node is rebooting even though its response was lost.
-    async fn is_going_down(&self) -> bool {
+    async fn is_rebooting(&self) -> bool {
         if self.is_local {
             // If the local node is rebooting, this process is terminated during the sleep.
             tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
@@ -379,20 +379,25 @@ impl NodeUpdate<'_> {
 
     /// Waits until the node has been consistently healthy for a while, on either the new or the old
     /// image.
-    async fn wait(&self, spare: &str) -> Result<BootState> {
+    async fn wait(&self, spare_slot: &str) -> Result<BootState> {
         let deadline = Instant::now() + self.rejoin_timeout;
         let mut observed = (BootState::NotYet, Instant::now());
-        let mut left = false;
+        let mut went_down = false;
         while Instant::now() < deadline {
             let view: Option<OsView> = if self.is_healthy().await {
                 poll(self.client.os_image(&self.id)).await
             } else {
                 None
             };
-            left |= view.is_none();
+            went_down |= view.is_none();
             let slots = view.and_then(|view| view.slots);
-            let state =
-                boot_state(slots.as_ref(), &self.slots.slot, spare, &self.file.version, left);
+            let state = boot_state(
+                slots.as_ref(),
+                &self.slots.slot,
+                spare_slot,
+                &self.file.version,
+                went_down,
+            );
             if state != observed.0 {
                 observed = (state, Instant::now());
             }
@@ -429,17 +434,17 @@ async fn poll<T: DeserializeOwned>(request: impl Future<Output = ApiResult<T>>) 
 }
 
 /// Derives the boot state from a node's slots. The old slot indicates a fallback only if the node
-/// has `left` the cluster in between; otherwise, the node has not rebooted yet.
+/// has `went_down` the cluster in between; otherwise, the node has not rebooted yet.
 fn boot_state(
     slots: Option<&OsSlots>,
     old: &str,
-    spare: &str,
+    spare_slot: &str,
     version: &str,
-    left: bool,
+    went_down: bool,
 ) -> BootState {
     match slots {
-        Some(slots) if slots.slot == spare && slots.version == version => BootState::New,
-        Some(slots) if slots.slot == old && left => BootState::FellBack,
+        Some(slots) if slots.slot == spare_slot && slots.version == version => BootState::New,
+        Some(slots) if slots.slot == old && went_down => BootState::FellBack,
         _ => BootState::NotYet,
     }
 }
@@ -455,7 +460,7 @@ mod tests {
             version: version.into(),
             ..OsSlots::default()
         };
-        for (observed, left, expected) in [
+        for (observed, went_down, expected) in [
             (None, true, BootState::NotYet),
             (Some(slots("a", "1")), false, BootState::NotYet),
             (Some(slots("a", "1")), true, BootState::FellBack),
@@ -464,7 +469,7 @@ mod tests {
             (Some(slots("b", "1")), true, BootState::NotYet),
         ] {
             assert_eq!(
-                boot_state(observed.as_ref(), "a", "b", "2", left),
+                boot_state(observed.as_ref(), "a", "b", "2", went_down),
                 expected,
                 "{observed:?}"
             );

@@ -69,13 +69,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
     {
         bail!("node '{missing}' not found. List nodes with `bramble os status`");
     }
-    let chosen =
+    let is_selected =
         |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| matches_name(view, n));
     let mut report = Report::default();
     // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
     let mut signals = ShutdownSignals::listen()?;
     let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
-    for before in order.into_iter().filter(chosen) {
+    for before in order.into_iter().filter(is_selected) {
         let Some(view) = or_interrupted(current_view(client, &before), &mut signals).await? else {
             report.skip(global, before.host, "no longer a cluster member".into());
             continue;
@@ -117,8 +117,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
     }
     // Fail if a named node was skipped or no node runs the new image.
     let skipped_requested = !args.nodes.is_empty() && !report.skipped.is_empty();
-    let none = report.updated.is_empty() && report.current.is_empty();
-    Ok(if skipped_requested || none { EXIT_REFUSED } else { 0 })
+    let nothing_updated = report.updated.is_empty() && report.current.is_empty();
+    Ok(if skipped_requested || nothing_updated { EXIT_REFUSED } else { 0 })
 }
 
 impl Report {
@@ -142,8 +142,9 @@ async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>
     loop {
         let views: Vec<OsView> = retry(|| read(client.os_images())).await?;
         let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
-        let left = view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
-        match left {
+        let unreachable =
+            view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
+        match unreachable {
             None => return Ok(view),
             Some(view) if Instant::now() >= deadline => {
                 let reason = view.message.as_deref().unwrap_or("no response");

@@ -202,7 +202,7 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     };
     if !global.json && !volumes && !group {
         match volumes::retention_notice(client, &app).await {
-            Ok(left) => print(&left)?,
+            Ok(notice) => print(&notice)?,
             // A user who may remove the app may lack permission to list volumes.
             Err(error) if is_forbidden(&error) => {}
             Err(error) => return Err(error),

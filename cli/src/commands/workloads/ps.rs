@@ -63,11 +63,11 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
         result => result?,
     };
     for container in containers {
-        let up = since(&container.since);
+        let uptime = since(&container.since);
         let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
         let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());
         let dns = name_of(&AppId::new(pod.as_str()));
-        table.row(vec![id, pod, state, health.into(), name, host, ports, up, dns]);
+        table.row(vec![id, pod, state, health.into(), name, host, ports, uptime, dns]);
     }
     table.sorted().print()?;
     if args.all {

@@ -80,20 +80,22 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
             "bootstrap file belongs to another cluster, not deleting it");
         return;
     }
-    let mark = config.data_dir.join(USED_MARK);
+    let marker = config.data_dir.join(USED_MARK);
     match remove(path) {
         Ok(()) => {
-            let _ = std::fs::remove_file(&mark);
+            let _ = std::fs::remove_file(&marker);
             tracing::info!(file = %display_path, "deleted used bootstrap file");
         }
-        Err(error) if mark.exists() => {
+        Err(error) if marker.exists() => {
             tracing::debug!(file = %display_path, %error, "used bootstrap file still exists");
         }
         Err(error) => {
             // If the marker cannot be written, the only effect is a repeated warning at the next
             // start.
-            let _ =
-                std::fs::write(&mark, format!("{display_path} has founded cluster {cluster_id}\n"));
+            let _ = std::fs::write(
+                &marker,
+                format!("{display_path} has founded cluster {cluster_id}\n"),
+            );
             tracing::warn!(file = %display_path, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
                  manually: another node could use it to create a second cluster");
         }

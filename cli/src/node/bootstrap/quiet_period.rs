@@ -174,7 +174,7 @@ struct WaitLogger {
 
 impl WaitLogger {
     fn log(&mut self, observation: Observation, now: Instant, finder: &PeerFinder) {
-        let again = match self.last_logged {
+        let repeated = match self.last_logged {
             Some((last, at)) if last == observation => {
                 if now.duration_since(at) < LOG_INTERVAL {
                     return;
@@ -189,7 +189,7 @@ impl WaitLogger {
                 "no network; waiting to check for an existing cluster before bootstrapping. \
                  For a single-node cluster, start without --founding"
             ),
-            Observation::NotAnnounced if again => {
+            Observation::NotAnnounced if repeated => {
                 tracing::warn!("cannot send multicast announcements; bootstrap is waiting")
             }
             Observation::NotAnnounced => {}
@@ -197,7 +197,7 @@ impl WaitLogger {
                 "another node with the same bootstrap file has priority; waiting to join \
                  it. Use the file on only one node"
             ),
-            Observation::Cluster if again => tracing::warn!(
+            Observation::Cluster if repeated => tracing::warn!(
                 "cluster exists but has not admitted this node. If the join token was \
                  rotated, pass the new one with --token and omit --founding. If all other \
                  nodes are permanently lost, restart this node"
@@ -257,11 +257,11 @@ mod tests {
     #[test]
     fn host_with_only_loopback_is_not_connected() {
         use nix::sched::{CloneFlags, unshare};
-        let inside = std::thread::spawn(|| {
+        let thread = std::thread::spawn(|| {
             // The test is skipped without permission to create namespaces.
             unshare(CloneFlags::CLONE_NEWNET).ok().map(|()| Network::now())
         });
-        if let Some(network) = inside.join().expect("no panic") {
+        if let Some(network) = thread.join().expect("no panic") {
             assert!(!network.connected && !network.multicast, "{network:?}");
         }
     }

@@ -31,8 +31,9 @@ impl State {
     /// Returns the agents that are ineligible for an app even if they have free capacity.
     pub fn ineligible_agents(&self, app_id: &AppId) -> BTreeMap<AgentId, Ineligibility> {
         // Skip the task scan in the common case that nothing is being rebalanced.
-        let some = self.rebalanced_at > Time(0);
-        let tasks = self.instances_of(app_id).filter(|_| some).filter_map(|i| i.task.as_ref());
+        let any_rebalanced = self.rebalanced_at > Time(0);
+        let tasks =
+            self.instances_of(app_id).filter(|_| any_rebalanced).filter_map(|i| i.task.as_ref());
         let leaving = tasks.filter(|task| task.rebalanced.is_some());
         let leaving = leaving.map(|task| (task.agent_id.clone(), Ineligibility::Leaving));
         let draining = self.draining.keys().map(|id| (id.clone(), Ineligibility::Draining));
@@ -41,8 +42,8 @@ impl State {
 
     /// Returns the tasks that are being rebalanced and have not exited, with their apps.
     pub(crate) fn rebalanced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
-        let some = self.rebalanced_at > Time(0);
-        let all = self.instances.values().filter(move |_| some);
+        let any_rebalanced = self.rebalanced_at > Time(0);
+        let all = self.instances.values().filter(move |_| any_rebalanced);
         all.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.rebalanced.is_some())?)))
     }
 

@@ -61,7 +61,7 @@ impl Offer {
 }
 
 /// A task's placement as constraints see it: the agent's name and attributes.
-pub type TaskPlace = (String, BTreeMap<String, String>);
+pub type TaskPlacement = (String, BTreeMap<String, String>);
 
 /// An instance that is waiting to be scheduled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub struct Demand<'a> {
     /// without volumes.
     pub reservation: Option<&'a Reservation>,
     /// The agents of the app's well-placed tasks with the same configuration, in placement order.
-    pub placed: Vec<TaskPlace>,
+    pub placed: Vec<TaskPlacement>,
     /// The names of secrets that the app needs but that do not exist.
     pub missing_secrets: Vec<String>,
     /// Agents that are ineligible for this app even if they have free capacity.

@@ -191,12 +191,12 @@ pub struct Residency {
 impl App {
     /// Whether the app keeps data on its agents (has a persistent volume).
     pub fn is_resident(&self) -> bool {
-        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes);
+        let pod_volumes = self.pod.iter().flat_map(|pod| &pod.volumes);
         self.container
             .iter()
             .flat_map(|c| &c.volumes)
             .any(|v| matches!(v, Volume::Persistent { .. }))
-            || of_pod.into_iter().any(|v| matches!(v.source, VolumeSource::Persistent { .. }))
+            || pod_volumes.into_iter().any(|v| matches!(v.source, VolumeSource::Persistent { .. }))
     }
 
     /// Whether at most one task of this app may exist at a time.

@@ -144,8 +144,8 @@ fn is_usb(name: &str) -> bool {
 pub fn device_id(id: &str) -> String {
     let Some(numbers) = id.strip_prefix("usb:") else { return id.to_string() };
     let mut parts = numbers.splitn(3, ':');
-    let mut lower = || parts.next().unwrap_or_default().to_ascii_lowercase();
-    let (vendor, product) = (lower(), lower());
+    let mut next_lowercase = || parts.next().unwrap_or_default().to_ascii_lowercase();
+    let (vendor, product) = (next_lowercase(), next_lowercase());
     match parts.next() {
         Some(serial) => format!("usb:{vendor}:{product}:{serial}"),
         None => format!("usb:{vendor}:{product}"),
@@ -178,8 +178,8 @@ mod tests {
 
     #[test]
     fn parse_errors_name_the_problem() {
-        let many = vec!["i2c:1"; TASK_DEVICES_MAX as usize + 1].join(",");
-        let long = format!("serial:{}", "x".repeat(ID_BYTES_MAX));
+        let too_many = vec!["i2c:1"; TASK_DEVICES_MAX as usize + 1].join(",");
+        let too_long = format!("serial:{}", "x".repeat(ID_BYTES_MAX));
         let rows = [
             ("", "at least one device"),
             (" , ", "at least one device"),
@@ -194,8 +194,8 @@ mod tests {
             ("i2c:1=/dev/", "under /dev/"),
             ("i2c:1=/dev/../etc/passwd", "under /dev/"),
             ("i2c:1=/dev/a,i2c:2=/dev/a", "two devices to the path /dev/a"),
-            (many.as_str(), "more than 16"),
-            (long.as_str(), "is not a valid device id"),
+            (too_many.as_str(), "more than 16"),
+            (too_long.as_str(), "is not a valid device id"),
         ];
         for (text, part) in rows {
             let error = device_requests(text).expect_err(text);

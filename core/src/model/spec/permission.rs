@@ -39,7 +39,7 @@ fn is_host_file(fetch: &Fetch) -> bool {
 impl App {
     /// Returns the permissions that the app needs from a node.
     pub fn permissions(&self) -> BTreeSet<Permission> {
-        let mut needs = BTreeSet::new();
+        let mut required = BTreeSet::new();
         let mut files = self.fetch.iter().any(is_host_file);
         if let Some(pod) = &self.pod {
             let mounts = || pod.containers.iter().flat_map(|container| &container.volume_mounts);
@@ -58,19 +58,20 @@ impl App {
             let parameters = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
             let parameters = parameters.unwrap_or_default();
             files |= !parameters.volumes.is_empty() || !parameters.devices.is_empty();
-            let more = |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
+            let is_extra_capability =
+                |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
             let privileged = docker.is_some_and(|docker| docker.privileged)
                 || parameters.privileged
                 || parameters.unconfined
-                || parameters.cap_add.iter().any(more);
+                || parameters.cap_add.iter().any(is_extra_capability);
             if privileged {
-                needs.insert(Permission::Privileged);
+                required.insert(Permission::Privileged);
             }
         }
         if files {
-            needs.insert(Permission::HostVolumes);
+            required.insert(Permission::HostVolumes);
         }
-        needs
+        required
     }
 }
 

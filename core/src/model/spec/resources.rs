@@ -51,12 +51,12 @@ impl Resources {
         }
     }
 
-    /// Returns whether every resource is sufficient for `need`.
-    pub fn holds(&self, need: &Resources) -> bool {
-        self.cpus_milli >= need.cpus_milli
-            && self.mem_bytes >= need.mem_bytes
-            && self.disk_bytes >= need.disk_bytes
-            && self.gpus >= need.gpus
+    /// Returns whether every resource is sufficient for `required`.
+    pub fn holds(&self, required: &Resources) -> bool {
+        self.cpus_milli >= required.cpus_milli
+            && self.mem_bytes >= required.mem_bytes
+            && self.disk_bytes >= required.disk_bytes
+            && self.gpus >= required.gpus
     }
 }
 

@@ -2,8 +2,8 @@
 
 use crate::model::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
-    ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret, Time, Volume, VolumeId,
-    VolumeMode,
+    ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret, Time, Volume,
+    VolumeId, VolumeMode,
 };
 use serde::{Deserialize, Serialize};
 
@@ -81,8 +81,8 @@ pub struct TaskSpec {
 impl TaskSpec {
     /// The persistent volumes of the task, including those of a pod's containers.
     pub fn volume_ids(&self) -> impl Iterator<Item = &VolumeId> {
-        let of_pod = self.pod.iter().flat_map(|container| &container.spec.local_volumes);
-        self.local_volumes.iter().chain(of_pod).map(|volume| &volume.id)
+        let pod_volumes = self.pod.iter().flat_map(|container| &container.spec.local_volumes);
+        self.local_volumes.iter().chain(pod_volumes).map(|volume| &volume.id)
     }
 
     /// Whether both tasks mount the same persistent volume.

@@ -98,16 +98,16 @@ mod tests {
             ignore_http_1xx: false,
             ip_protocol: None,
         };
-        let checked = App { health_checks: vec![check], ..unchecked.clone() };
+        let with_check = App { health_checks: vec![check], ..unchecked.clone() };
         let run = |healthy| Some((TaskState::Running, healthy));
         let rows = [
             (&unchecked, Goal::Running, None, Pending),
             (&unchecked, Goal::Running, Some((TaskState::Staging, None)), Staging),
             (&unchecked, Goal::Running, Some((TaskState::Starting, None)), Staging),
             (&unchecked, Goal::Running, run(None), Stable),
-            (&checked, Goal::Running, run(None), Staging),
-            (&checked, Goal::Running, run(Some(true)), Stable),
-            (&checked, Goal::Running, run(Some(false)), Degraded),
+            (&with_check, Goal::Running, run(None), Staging),
+            (&with_check, Goal::Running, run(Some(true)), Stable),
+            (&with_check, Goal::Running, run(Some(false)), Degraded),
             (&unchecked, Goal::Running, Some((TaskState::Failed, None)), Terminal),
             (&unchecked, Goal::Decommissioned, run(None), Terminal),
         ];

@@ -144,10 +144,10 @@ mod tests {
     #[test]
     fn readiness_needs_every_check() {
         let result = |ready| ReadinessResult { name: "r".into(), ready, last_response: None };
-        let of = |readiness| TaskProbes { readiness, ..TaskProbes::default() };
-        assert!(of(vec![]).are_ready(0));
-        assert!(!of(vec![]).are_ready(1));
-        assert!(!of(vec![result(false)]).are_ready(1));
-        assert!(of(vec![result(true)]).are_ready(1));
+        let probes = |readiness| TaskProbes { readiness, ..TaskProbes::default() };
+        assert!(probes(vec![]).are_ready(0));
+        assert!(!probes(vec![]).are_ready(1));
+        assert!(!probes(vec![result(false)]).are_ready(1));
+        assert!(probes(vec![result(true)]).are_ready(1));
     }
 }

@@ -110,12 +110,13 @@ impl App {
             Volume::Persistent { container_path, size_mib, .. } => Some((container_path, size_mib)),
             _ => None,
         });
-        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|v| match &v.source {
-            VolumeSource::Persistent { size_mib, .. } => Some((&v.name, size_mib)),
-            _ => None,
-        });
+        let pod_volumes =
+            self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|v| match &v.source {
+                VolumeSource::Persistent { size_mib, .. } => Some((&v.name, size_mib)),
+                _ => None,
+            });
         app_volumes
-            .chain(of_pod)
+            .chain(pod_volumes)
             .map(|(path, mib)| (path.as_str(), mib.saturating_mul(BYTES_PER_MIB)))
     }
 

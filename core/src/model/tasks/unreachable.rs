@@ -57,21 +57,24 @@ impl State {
         if instance.reservation.is_some() || app.is_resident() {
             return Some(FOREVER);
         }
-        let single = app.is_singleton();
-        let over = if single { certainly_expired_at(since) } else { since };
+        let is_singleton = app.is_singleton();
+        let expunge_at = if is_singleton { certainly_expired_at(since) } else { since };
         // A fenced run blocks the job's next run, even after it was killed.
         let fenced = self.level >= FENCED_RUNS_LEVEL
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
             // The instance should stop, but its agent cannot be notified.
-            return Some(Toleration { inactive: (!single).then_some(since), expunge: Some(over) });
+            return Some(Toleration {
+                inactive: (!is_singleton).then_some(since),
+                expunge: Some(expunge_at),
+            });
         }
         Some(match app.unreachable {
             UnreachableStrategy::Disabled => FOREVER,
             UnreachableStrategy::After { inactive_ms, expunge_ms } => Toleration {
-                inactive: (!single).then_some(since.plus_ms(inactive_ms)),
-                expunge: Some(since.plus_ms(expunge_ms).max(over)),
+                inactive: (!is_singleton).then_some(since.plus_ms(inactive_ms)),
+                expunge: Some(since.plus_ms(expunge_ms).max(expunge_at)),
             },
         })
     }
@@ -79,8 +82,8 @@ impl State {
     /// Returns the instances on unreachable agents with their tolerations, in id order.
     pub fn unreachable_instances(&self) -> impl Iterator<Item = (&Instance, Toleration)> {
         // Skip the scan in the common case that all agents are reachable.
-        let some = !self.unreachable_since.is_empty();
-        let all = self.instances.values().filter(move |_| some);
+        let any_unreachable = !self.unreachable_since.is_empty();
+        let all = self.instances.values().filter(move |_| any_unreachable);
         all.filter_map(|instance| Some((instance, self.toleration(instance)?)))
     }
 

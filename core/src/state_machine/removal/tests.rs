@@ -103,12 +103,12 @@ fn removing_a_node_deletes_its_agent_state() {
     state.agent_settings.insert(agent_id.clone(), AgentSettings::default());
     state.released_volumes.entry(agent_id.clone()).or_default();
     let app_id = AppId::new("/x");
-    for (id, on) in [("here", "c"), ("there", "a")] {
+    for (id, agent_name) in [("here", "c"), ("there", "a")] {
         let id = InstanceId::new(id);
         let mut instance = Instance::waiting(id.clone(), app_id.clone(), Time(1), Time(1));
         instance.reservation = Some(crate::model::Reservation {
-            agent_id: AgentId::new(on),
-            host: on.into(),
+            agent_id: AgentId::new(agent_name),
+            host: agent_name.into(),
             volumes: vec![],
         });
         state.instances.insert(id, instance);
@@ -155,8 +155,8 @@ fn keys_are_replaced_all_at_once_or_not_at_all() {
     let before = state.clone();
     assert_eq!(replace_keys(&mut state, &keys("l", 7)), Err(Rejection::OtherDataKey));
     assert_eq!(replace_keys(&mut state, &keys("k", 6)), Err(Rejection::SecretsChanged));
-    let more = NewKeys { secrets: BTreeMap::new(), ..keys("k", 7) };
-    assert_eq!(replace_keys(&mut state, &more), Err(Rejection::SecretsChanged));
+    let missing_secrets = NewKeys { secrets: BTreeMap::new(), ..keys("k", 7) };
+    assert_eq!(replace_keys(&mut state, &missing_secrets), Err(Rejection::SecretsChanged));
     assert_eq!(state, before);
 
     replace_keys(&mut state, &keys("k", 7)).expect("replaced");

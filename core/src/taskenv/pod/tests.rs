@@ -178,9 +178,9 @@ fn mounts_go_where_their_volumes_are() {
     };
     let mut container = container_of("a", vec![]);
     container.volume_mounts = vec![mount("v", "data", None), mount("etc", "/host", Some(true))];
-    let mut two = container_of("b", vec![]);
-    two.volume_mounts = vec![mount("v", "/in", Some(true)), mount("key", "k", None)];
-    let mut app = pod(vec![container, two]);
+    let mut second = container_of("b", vec![]);
+    second.volume_mounts = vec![mount("v", "/in", Some(true)), mount("key", "k", None)];
+    let mut app = pod(vec![container, second]);
     let volume = |name: &str, source| PodVolume { name: name.into(), source };
     app.pod.as_mut().expect("it is a pod").volumes = vec![
         volume("v", VolumeSource::Ephemeral),
@@ -225,8 +225,8 @@ fn checks_resolve_endpoints_to_ports() {
     ];
     for (probe, expected) in rows {
         let endpoints = vec![endpoint("own", Some(81), None), endpoint("web", Some(80), Some(0))];
-        let mut checked = container_of("a", endpoints);
-        checked.health_check = Some(PodHealthCheck {
+        let mut with_check = container_of("a", endpoints);
+        with_check.health_check = Some(PodHealthCheck {
             probe: probe.clone(),
             grace_ms: 1,
             interval_ms: 2,
@@ -234,9 +234,9 @@ fn checks_resolve_endpoints_to_ports() {
             delay_ms: 4,
             max_consecutive_failures: 5,
         });
-        checked.check =
+        with_check.check =
             Some(PodCheck { probe: probe.clone(), interval_ms: 2, timeout_ms: 3, delay_ms: 4 });
-        let app = pod(vec![container_of("first", vec![]), checked]);
+        let app = pod(vec![container_of("first", vec![]), with_check]);
         assert!(app.has_health_checks());
         let spec = &pod_assignment(&app, &[31_001]).spec.pod[1].spec;
         let found = spec.health_checks.first();

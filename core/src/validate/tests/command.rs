@@ -96,9 +96,9 @@ fn containers_and_volumes_are_checked() {
     let volume = |volume: Volume| with(bridged(vec![]), |a| container(a).volumes = vec![volume]);
     let durable =
         |change: fn(&mut Volume)| with(resident(), |a| change(&mut container(a).volumes[0]));
-    let host = |inside: &str, outside: &str| Volume::Host {
-        container_path: inside.into(),
-        host_path: outside.into(),
+    let host = |mount_path: &str, host_path: &str| Volume::Host {
+        container_path: mount_path.into(),
+        host_path: host_path.into(),
         mode: VolumeMode::ReadOnly,
     };
     let external = |name: &str| Volume::External {
@@ -260,7 +260,7 @@ fn containers_and_volumes_are_checked() {
 /// Unsupported disk types are rejected, and their other errors are reported too.
 #[test]
 fn unsupported_disk_types_are_rejected() {
-    let other = |disk: &str, max_size: Option<u64>, rules: Vec<Constraint>| {
+    let with_disk = |disk: &str, max_size: Option<u64>, rules: Vec<Constraint>| {
         with(resident(), |a| {
             let Volume::Persistent { kind, max_size_mib, constraints, .. } =
                 &mut container(a).volumes[0]
@@ -270,7 +270,7 @@ fn unsupported_disk_types_are_rejected() {
             (*kind, *max_size_mib, *constraints) = (disk.into(), max_size, rules);
         })
     };
-    let on = |field: &str, operator| Constraint {
+    let constraint = |field: &str, operator| Constraint {
         field: field.into(),
         operator,
         value: Some("x".into()),
@@ -279,11 +279,14 @@ fn unsupported_disk_types_are_rejected() {
         let prefix = "/container/volumes(0)/persistent/";
         validate(app).into_iter().map(|v| v.path.replace(prefix, "")).collect()
     };
-    assert_eq!(at(&other("mount", Some(11), vec![on("path", Operator::Like)])), ["type"]);
-    assert_eq!(at(&other("mount", Some(10), vec![])), ["type", "maxSize"]);
-    assert_eq!(at(&other("path", Some(20), vec![])), ["type", "maxSize"]);
-    let rules = vec![on("hostname", Operator::Like), on("path", Operator::Unique)];
-    let paths = at(&other("path", None, rules));
+    assert_eq!(
+        at(&with_disk("mount", Some(11), vec![constraint("path", Operator::Like)])),
+        ["type"]
+    );
+    assert_eq!(at(&with_disk("mount", Some(10), vec![])), ["type", "maxSize"]);
+    assert_eq!(at(&with_disk("path", Some(20), vec![])), ["type", "maxSize"]);
+    let rules = vec![constraint("hostname", Operator::Like), constraint("path", Operator::Unique)];
+    let paths = at(&with_disk("path", None, rules));
     assert_eq!(paths[0], "type");
     assert!(paths.contains(&"constraints(0)".to_string()), "{paths:?}");
     assert!(paths.contains(&"constraints(1)".to_string()), "{paths:?}");

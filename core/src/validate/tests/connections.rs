@@ -11,12 +11,12 @@ fn networks_and_ports_are_checked() {
         })
     };
     let ports = |ports: Vec<PortDefinition>| with(app(), |a| a.port_definitions = ports);
-    let single = "Must specify either a single host network";
+    let single_host_error = "Must specify either a single host network";
     assert_breaks(vec![
-        (networks(vec![Network::Host, Network::Host]), "/networks", single),
-        (networks(vec![Network::Host, Network::Bridge]), "/networks", single),
-        (networks(vec![Network::Bridge, named("x")]), "/networks", single),
-        (networks(vec![]), "/networks", single),
+        (networks(vec![Network::Host, Network::Host]), "/networks", single_host_error),
+        (networks(vec![Network::Host, Network::Bridge]), "/networks", single_host_error),
+        (networks(vec![Network::Bridge, named("x")]), "/networks", single_host_error),
+        (networks(vec![]), "/networks", single_host_error),
         (networks(vec![named("x"), named("x")]), "/networks", "Duplicate networks"),
         (networks(vec![named("")]), "/networks", "Network name must be specified"),
         (

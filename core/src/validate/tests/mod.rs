@@ -264,13 +264,13 @@ fn assert_breaks(cases: Vec<(App, &str, &str)>) {
 
 #[test]
 fn all_violations_are_reported_at_once() {
-    let wrong = with(constrained(Operator::Unique, Some("x")), |a| {
+    let invalid = with(constrained(Operator::Unique, Some("x")), |a| {
         a.id = AppId::new("/A");
         a.cmd = None;
         a.health_checks = vec![health(HealthCheckKind::Http, Some(9))];
         a.upgrade.max_over_ppm = 2 * PPM;
     });
-    let paths: Vec<String> = validate(&wrong).into_iter().map(|v| v.path).collect();
+    let paths: Vec<String> = validate(&invalid).into_iter().map(|v| v.path).collect();
     assert_eq!(
         paths,
         [
@@ -290,8 +290,8 @@ fn resident_apps_cannot_change_their_reservation() {
     assert_eq!(validate_change(&app(), &with(app(), |a| a.resources.cpus_milli = 5)), []);
     let bigger = with(resident(), |a| a.resources.mem_bytes = 1);
     assert_eq!(validate_change(&old, &bigger)[0].path, "/");
-    let moved = with(resident(), |a| container(a).volumes.clear());
-    assert_eq!(validate_change(&old, &moved)[0].path, "/container/volumes");
+    let without_volumes = with(resident(), |a| container(a).volumes.clear());
+    assert_eq!(validate_change(&old, &without_volumes)[0].path, "/container/volumes");
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn pod_containers_and_volumes_are_checked() {
         read_only: None,
     };
     let at = "/containers(0)";
-    let c = |rest: &str| format!("{at}{rest}");
+    let c = |suffix: &str| format!("{at}{suffix}");
     let rows: Vec<(App, String, &str)> = vec![
         (changed(|p| p.containers.clear()), "/containers".into(), "must not be empty"),
         (

@@ -9,7 +9,7 @@ fn constraints_and_strategies_are_checked() {
     let upgrade = |min_health_ppm, max_over_ppm| {
         with(app(), |a| a.upgrade = UpgradeStrategy { min_health_ppm, max_over_ppm })
     };
-    let single = |instances, min_health_ppm| {
+    let singleton = |instances, min_health_ppm| {
         with(upgrade(min_health_ppm, 0), |a| {
             a.instances = instances;
             a.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
@@ -49,8 +49,8 @@ fn constraints_and_strategies_are_checked() {
             "must be between 0.0 and 1.0",
         ),
         (with(app(), |a| a.instances = 10_001), "/instances", "must be at most 10000"),
-        (single(2, 0), "/instances", "must be at most 1"),
-        (single(1, PPM), "/upgradeStrategy/minimumHealthCapacity", "must be 0 with label"),
+        (singleton(2, 0), "/instances", "must be at most 1"),
+        (singleton(1, PPM), "/upgradeStrategy/minimumHealthCapacity", "must be 0 with label"),
         (
             with(resident(), |a| a.upgrade.max_over_ppm = 1),
             "/upgradeStrategy/maximumOverCapacity",

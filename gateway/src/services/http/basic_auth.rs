@@ -38,11 +38,11 @@ impl BasicAuth {
         if self.cache().contains(&login) {
             return true;
         }
-        let checked = spawn_blocking(move || {
+        let verification = spawn_blocking(move || {
             let (user, password) = &login;
             matches_hash(&user.password, password).then_some(login)
         });
-        let Ok(Some(login)) = checked.await else { return false };
+        let Ok(Some(login)) = verification.await else { return false };
         let mut cache = self.cache();
         if cache.len() >= CACHE_MAX {
             cache.clear();

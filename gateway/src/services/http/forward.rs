@@ -66,11 +66,11 @@ impl HttpProxy {
         });
         let mut failure = Failure::Unsent(None);
         let started = Instant::now();
-        for tries in 0.. {
-            if tries >= ATTEMPTS_MAX {
+        for attempt in 0.. {
+            if attempt >= ATTEMPTS_MAX {
                 // A newly started task may not be listening yet.
-                let waits = target.options.wakes && matches!(failure, Failure::Unsent(_));
-                if !waits || started.elapsed() > LISTEN_TIMEOUT {
+                let is_waking = target.options.wakes && matches!(failure, Failure::Unsent(_));
+                if !is_waking || started.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
@@ -81,12 +81,12 @@ impl HttpProxy {
                 target = present;
                 servers = self.connections.ranked(&target, client_info.client.ip());
             }
-            let Some(server) = servers.get(tries % servers.len().max(1)).copied() else { break };
+            let Some(server) = servers.get(attempt % servers.len().max(1)).copied() else { break };
             let Some(sent) = content.take() else { break };
             // A pooled connection may close while a request is in flight, so retries use a new
             // connection.
             let response =
-                self.send_request((&target, server), &parts, sent, (http2, tries > 0)).await;
+                self.send_request((&target, server), &parts, sent, (http2, attempt > 0)).await;
             failure = match response {
                 Ok(response) => {
                     let id = (route.sticky && had != Some(server.task)).then_some(server.task);
@@ -95,8 +95,8 @@ impl HttpProxy {
                         .map(|client| (client, self.connections.count(&target, server.address)));
                     return finish_response(response, route, host, id, upgrade);
                 }
-                Err(Failure::Unsent(rest)) => {
-                    content = rest;
+                Err(Failure::Unsent(unsent)) => {
+                    content = unsent;
                     Failure::Unsent(None)
                 }
                 Err(failure) => failure,
@@ -105,12 +105,12 @@ impl HttpProxy {
                 content = Some(Either::Right(Empty::new()));
             }
         }
-        let (status, what) = match failure {
+        let (status, message) = match failure {
             Failure::TimedOut => (StatusCode::GATEWAY_TIMEOUT, "did not respond in time"),
             Failure::Unsent(_) => (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections"),
             Failure::Broken => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
         };
-        let text = format!("{app} {what} (first tried: {})", first.address);
+        let text = format!("{app} {message} (first tried: {})", first.address);
         pages::page(status, accept.as_ref(), &text)
     }
 
@@ -120,9 +120,9 @@ impl HttpProxy {
         (target, server): (&Target, ResolvedBackend),
         parts: &Parts,
         content: RequestBody,
-        (http2, fresh): (bool, bool),
+        (http2, force_new): (bool, bool),
     ) -> Result<Response<ResponseBody>, Failure> {
-        let counted = self.connections.count(target, server.address);
+        let guard = self.connections.count(target, server.address);
         let request = |content| Request::from_parts(parts.clone(), content);
         if http2 {
             let Ok(mut sender) = self.pool.connect_http2(server.address).await else {
@@ -130,16 +130,16 @@ impl HttpProxy {
             };
             let response =
                 self.await_response(server, sender.try_send_request(request(content))).await?;
-            return Ok(response.map(|body| {
-                task_body(body, body::InFlightRequest { lease: None, guard: counted })
-            }));
+            return Ok(
+                response.map(|body| task_body(body, body::InFlightRequest { lease: None, guard }))
+            );
         }
-        let Ok(mut lease) = self.pool.connect(server.address, fresh).await else {
+        let Ok(mut lease) = self.pool.connect(server.address, force_new).await else {
             return Err(Failure::Unsent(Some(content)));
         };
         let response =
             self.await_response(server, lease.sender.try_send_request(request(content))).await?;
-        let request = body::InFlightRequest { lease: Some(lease), guard: counted };
+        let request = body::InFlightRequest { lease: Some(lease), guard };
         Ok(response.map(|body| task_body(body, request)))
     }
 
@@ -149,11 +149,13 @@ impl HttpProxy {
         server: ResolvedBackend,
         response: impl Future<Output = SendResult>,
     ) -> Result<Response<Incoming>, Failure> {
-        let (ip, mut silent) = (server.address.ip(), self.unreachable.clone());
-        let lost = async { silent.wait_for(|silent| silent.all.contains(&ip)).await.is_ok() };
+        let (ip, mut unreachable) = (server.address.ip(), self.unreachable.clone());
+        let node_lost = async {
+            unreachable.wait_for(|unreachable| unreachable.all.contains(&ip)).await.is_ok()
+        };
         let response = tokio::select! {
             response = timeout(RESPONSE_TIMEOUT, response) => response.map_err(|_| Failure::TimedOut)?,
-            true = lost => return Err(Failure::Broken),
+            true = node_lost => return Err(Failure::Broken),
         };
         response.map_err(|mut error| match error.take_message() {
             Some(request) => Failure::Unsent(Some(request.into_body())),
@@ -183,14 +185,14 @@ fn finish_response(
     client: Option<(OnUpgrade, ConnectionGuard)>,
 ) -> Response<ResponseBody> {
     let upgrades = is_upgrade(&response);
-    if upgrades && let Some((client, counted)) = client {
+    if upgrades && let Some((client, guard)) = client {
         let server = hyper::upgrade::on(&mut response);
         tokio::spawn(async move {
             if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                 let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
                 // Errors are ignored because each peer detects a disconnect by itself.
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-                drop(counted);
+                drop(guard);
             }
         });
     }
@@ -205,12 +207,14 @@ fn is_upgrade(response: &Response<ResponseBody>) -> bool {
 
 /// Returns whether this is a gRPC request, which needs HTTP/2 all the way to the task.
 fn is_grpc(parts: &Parts) -> bool {
-    let of = |headers: &HeaderMap| {
+    let has_grpc_type = |headers: &HeaderMap| {
         headers
             .get(CONTENT_TYPE)
             .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
     };
-    parts.version == Version::HTTP_2 && of(&parts.headers) && !parts.headers.contains_key(UPGRADE)
+    parts.version == Version::HTTP_2
+        && has_grpc_type(&parts.headers)
+        && !parts.headers.contains_key(UPGRADE)
 }
 
 /// Returns whether the request is safe to send twice.

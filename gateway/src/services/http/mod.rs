@@ -85,13 +85,13 @@ impl HttpProxy {
     pub fn new(
         routing: Arc<RwLock<Arc<RoutingState>>>,
         connections: Connections,
-        silent: watch::Receiver<UnreachableNodes>,
+        unreachable: watch::Receiver<UnreachableNodes>,
         waker: Arc<Waker>,
     ) -> Self {
         Self {
             state: routing,
             connections,
-            unreachable: silent,
+            unreachable,
             waker,
             pool: Pool::default(),
             users: BasicAuth::default(),
@@ -257,11 +257,11 @@ impl HttpProxy {
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
-        let (mut connection, mut leaves) = (pin!(connection), self.draining.subscribe());
+        let (mut connection, mut draining) = (pin!(connection), self.draining.subscribe());
         // Connection errors are ignored because both peers detect them.
         let _ = tokio::select! {
             result = &mut connection => result,
-            true = async { leaves.wait_for(|leaves| *leaves).await.is_ok() } => {
+            true = async { draining.wait_for(|draining| *draining).await.is_ok() } => {
                 // Clients send further requests over a new connection.
                 connection.as_mut().graceful_shutdown();
                 connection.await

@@ -49,8 +49,8 @@ impl Lease {
         if self.sender.is_closed() {
             return;
         }
-        let mut open = self.pool.state();
-        let idle = open.idle.entry(self.server).or_default();
+        let mut state = self.pool.state();
+        let idle = state.idle.entry(self.server).or_default();
         idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
         if idle.len() < IDLE_MAX {
             idle.push((self.sender, Instant::now()));
@@ -63,9 +63,9 @@ impl Pool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a connection to a task. With `fresh`, it is always a new connection.
-    pub async fn connect(&self, server: SocketAddr, fresh: bool) -> io::Result<Lease> {
-        if !fresh && let Some(sender) = self.take_idle(server).await {
+    /// Returns a connection to a task. With `force_new`, it is always a new connection.
+    pub async fn connect(&self, server: SocketAddr, force_new: bool) -> io::Result<Lease> {
+        if !force_new && let Some(sender) = self.take_idle(server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
         }
         let stream = TokioIo::new(connect_tcp(server).await?);
@@ -100,23 +100,23 @@ impl Pool {
         let (mut sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         sender.ready().await.map_err(io::Error::other)?;
-        let mut open = self.state();
-        open.shared.retain(|_, sender| !sender.is_closed());
-        open.shared.insert(server, sender.clone());
+        let mut state = self.state();
+        state.shared.retain(|_, sender| !sender.is_closed());
+        state.shared.insert(server, sender.clone());
         Ok(sender)
     }
 
     /// Closes expired idle connections, and connections to tasks that `keep` rejects. Returns
     /// whether this closed the last idle connection.
     pub fn prune(&self, keep: impl Fn(&SocketAddr) -> bool) -> bool {
-        let mut open = self.state();
-        let waited = !open.idle.is_empty();
-        open.idle.retain(|server, idle| {
+        let mut state = self.state();
+        let waited = !state.idle.is_empty();
+        state.idle.retain(|server, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
             keep(server) && !idle.is_empty()
         });
-        open.shared.retain(|server, sender| keep(server) && !sender.is_closed());
-        waited && open.idle.is_empty()
+        state.shared.retain(|server, sender| keep(server) && !sender.is_closed());
+        waited && state.idle.is_empty()
     }
 }
 

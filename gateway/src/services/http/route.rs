@@ -107,7 +107,7 @@ fn intercept(
     client_info: ClientInfo,
 ) -> Option<Response<ResponseBody>> {
     let client = client_info.client.ip().to_canonical();
-    if !routing.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
+    if !routing.accepts(target, client) || !Cidr::allow_list_permits(&route.clients, client) {
         let text = "your IP address is not allowed to access this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }

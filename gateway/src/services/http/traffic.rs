@@ -168,13 +168,13 @@ impl Counters {
 
     /// Records a completed request.
     pub fn record(&self, request: &CompletedRequest<'_>) {
-        let mut counted = self.state();
+        let mut state = self.state();
         if let Some(app) = request.app {
-            if !counted.apps.contains_key(app) {
+            if !state.apps.contains_key(app) {
                 let latency = vec![0; LATENCY_BUCKETS];
-                counted.apps.insert(app.clone(), AppTraffic { latency, ..AppTraffic::default() });
+                state.apps.insert(app.clone(), AppTraffic { latency, ..AppTraffic::default() });
             }
-            if let Some(traffic) = counted.apps.get_mut(app) {
+            if let Some(traffic) = state.apps.get_mut(app) {
                 traffic.requests += 1;
                 traffic.errors += u64::from(request.status >= 500);
                 traffic.total_ms += request.took_ms;
@@ -182,28 +182,28 @@ impl Counters {
                 traffic.latency[bucket.min(LATENCY_BUCKETS - 1)] += 1;
             }
         }
-        counted.log.push(request);
+        state.log.push(request);
     }
 
     /// Drops the counters of deleted apps.
     pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
-        let mut counted = self.state();
-        counted.apps.retain(|app, _| is_there(app));
-        counted.in_flight.retain(|app, in_flight| in_flight.requests > 0 || is_there(app));
+        let mut state = self.state();
+        state.apps.retain(|app, _| is_there(app));
+        state.in_flight.retain(|app, in_flight| in_flight.requests > 0 || is_there(app));
     }
 
     /// Returns the metrics, including the access log only if `with_log` is set.
     pub fn report(&self, with_log: bool) -> Traffic {
-        let counted = self.state();
-        let (mut apps, now) = (counted.apps.clone(), Instant::now());
-        for (app, in_flight) in &counted.in_flight {
+        let state = self.state();
+        let (mut apps, now) = (state.apps.clone(), Instant::now());
+        for (app, in_flight) in &state.in_flight {
             let ms = u64::try_from(in_flight.total(now).as_millis()).ok();
             apps.entry(app.clone()).or_default().in_flight_ms = ms;
         }
         Traffic {
             seconds: self.since.elapsed().as_secs(),
             apps,
-            log: if with_log { counted.log.all() } else { Vec::new() },
+            log: if with_log { state.log.all() } else { Vec::new() },
         }
     }
 }

@@ -68,20 +68,21 @@ fn a_port_routes_only_to_task_ports_on_this_node() {
 fn host_ports_in_use_are_not_taken_over() {
     let in_use =
         HostObservation { tcp: [22].into(), udp: [10_001].into(), ..HostObservation::default() };
-    let of = |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
+    let plan_for =
+        |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
     let remote = [([10, 0, 0, 2], 31_005)];
     for (port, is_served) in
         [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
     {
-        let plan = of(port, &remote);
+        let plan = plan_for(port, &remote);
         assert_eq!(servers(&plan, port).is_some(), is_served, "{port}");
         assert_eq!(plan.occupied.contains(&port), !is_served, "{port}");
     }
     // The app's own task holds the port on this node, so there is no conflict.
-    let local = of(8000, &[(HERE, 8000)]);
+    let local = plan_for(8000, &[(HERE, 8000)]);
     assert!(servers(&local, 8000).is_none() && local.occupied.is_empty());
-    let off = NodeNetwork { services: None, ..local_node() };
-    let plan = plan(vec![service(tcp(80), &remote)], &off, &in_use);
+    let disabled = NodeNetwork { services: None, ..local_node() };
+    let plan = plan(vec![service(tcp(80), &remote)], &disabled, &in_use);
     assert_eq!(plan, Plan::default());
 }
 
@@ -130,13 +131,16 @@ fn a_virtual_address_adds_a_port_that_apps_can_share() {
 #[test]
 fn unreachable_nodes_are_skipped_unless_all_are_unreachable() {
     let tasks = [([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)];
-    let found = |silent: &[u8]| {
-        let silent = silent.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect();
-        let observed = HostObservation { unreachable: silent, ..HostObservation::default() };
+    let server_count = |unreachable: &[u8]| {
+        let unreachable = unreachable.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect();
+        let observed = HostObservation { unreachable, ..HostObservation::default() };
         servers(&plan(vec![service(tcp(80), &tasks)], &local_node(), &observed), 80)
             .map(|all| all.len())
     };
-    assert_eq!([found(&[]), found(&[2]), found(&[2, 3])], [Some(2), Some(1), Some(2)]);
+    assert_eq!(
+        [server_count(&[]), server_count(&[2]), server_count(&[2, 3])],
+        [Some(2), Some(1), Some(2)]
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::entry::{self, DirEntry, ENTRY, Name};
 use super::{
-    CLUSTER_BITS, END, END_FROM, FIRST_CLUSTER, FSINFO_SECTORS, FatError, Geometry, SECTOR,
+    CLUSTER_BITS, END, END_OF_CHAIN_MIN, FIRST_CLUSTER, FSINFO_SECTORS, FatError, Geometry, SECTOR,
 };
 use std::io::{Read, Seek, SeekFrom, Write};
 
@@ -128,9 +128,9 @@ impl<D: Read + Write + Seek> Editor<D> {
             if parts.peek().is_none() {
                 return Ok((directory, found));
             }
-            let inside = found.filter(|found| found.directory);
-            let inside = inside.ok_or_else(|| FatError::NotFound(path.into()))?;
-            directory = self.directory(inside.cluster)?;
+            let subdirectory = found.filter(|found| found.directory);
+            let subdirectory = subdirectory.ok_or_else(|| FatError::NotFound(path.into()))?;
+            directory = self.directory(subdirectory.cluster)?;
         }
         Err(FatError::NotFound(path.into()))
     }
@@ -146,9 +146,9 @@ impl<D: Read + Write + Seek> Editor<D> {
         let at = used.map_or(directory.bytes.len(), |index| index * ENTRY);
         // There may be old data after the last entry, which must not be read as further entries.
         let end = at + entries.len();
-        let more = (end as u64).saturating_sub(directory.bytes.len() as u64);
-        if more > 0 {
-            let clusters = self.allocate(more)?;
+        let extra_bytes = (end as u64).saturating_sub(directory.bytes.len() as u64);
+        if extra_bytes > 0 {
+            let clusters = self.allocate(extra_bytes)?;
             let last = *directory.clusters.last().expect("a directory has a cluster");
             self.table[last as usize] = clusters[0];
             directory.clusters.extend(clusters);
@@ -169,7 +169,7 @@ impl<D: Read + Write + Seek> Editor<D> {
     fn clusters_of(&self, first: u32) -> Result<Vec<u32>, FatError> {
         let mut chain = Vec::new();
         let mut cluster = first;
-        while cluster != 0 && cluster < END_FROM {
+        while cluster != 0 && cluster < END_OF_CHAIN_MIN {
             let next = self.table.get(cluster as usize).filter(|_| cluster >= FIRST_CLUSTER);
             let next = *next.ok_or(FatError::Corrupt("a cluster is out of range"))?;
             chain.push(cluster);

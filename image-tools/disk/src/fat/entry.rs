@@ -29,31 +29,34 @@ pub struct Name {
 
 impl Name {
     /// Generates a short name that is unique in the directory and adds it to `used`.
-    pub fn new(long: &str, used: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
-        let bad = || FatError::Name(long.into());
+    pub fn new(long_name: &str, used: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
+        let invalid = || FatError::Name(long_name.into());
         let forbidden = |c: char| c.is_control() || "\"*/:<>?\\|".contains(c);
-        let units = long.encode_utf16().count();
-        let dots = long.chars().all(|c| c == '.') || long.ends_with(['.', ' ']);
-        if units == 0 || units > NAME_UNITS_MAX || dots || long.chars().any(forbidden) {
-            return Err(bad());
+        let units = long_name.encode_utf16().count();
+        let dots = long_name.chars().all(|c| c == '.') || long_name.ends_with(['.', ' ']);
+        if units == 0 || units > NAME_UNITS_MAX || dots || long_name.chars().any(forbidden) {
+            return Err(invalid());
         }
         let (stem, extension) =
-            long.rsplit_once('.').filter(|(s, _)| !s.is_empty()).unwrap_or((long, ""));
+            long_name.rsplit_once('.').filter(|(s, _)| !s.is_empty()).unwrap_or((long_name, ""));
         let (stem, extension) = (short_part(stem), short_part(extension));
         let exact = join(&stem, &extension);
         let fits = stem.len() <= 8 && extension.len() <= 3 && !stem.is_empty();
-        let short = if fits && display_name(&exact).eq_ignore_ascii_case(long) && used.insert(exact)
-        {
-            exact
-        } else {
-            let numbered = |number: u32| {
-                let tail = format!("~{number}");
-                let stem = &stem[..stem.len().min(8 - tail.len())];
-                join(&format!("{stem}{tail}"), &extension)
+        let short_name =
+            if fits && display_name(&exact).eq_ignore_ascii_case(long_name) && used.insert(exact) {
+                exact
+            } else {
+                let numbered = |number: u32| {
+                    let tail = format!("~{number}");
+                    let stem = &stem[..stem.len().min(8 - tail.len())];
+                    join(&format!("{stem}{tail}"), &extension)
+                };
+                (1..=NUMBER_MAX)
+                    .map(numbered)
+                    .find(|short_name| used.insert(*short_name))
+                    .ok_or_else(invalid)?
             };
-            (1..=NUMBER_MAX).map(numbered).find(|short| used.insert(*short)).ok_or_else(bad)?
-        };
-        Ok(Name { long: long.into(), short })
+        Ok(Name { long: long_name.into(), short: short_name })
     }
 
     /// Returns the directory entries for this name: long-name entries if needed, then the short
@@ -87,25 +90,25 @@ fn short_part(text: &str) -> String {
 }
 
 fn join(stem: &str, extension: &str) -> [u8; 11] {
-    let mut short = [b' '; 11];
-    for (slot, byte) in short[..8].iter_mut().zip(stem.bytes()) {
+    let mut short_name = [b' '; 11];
+    for (slot, byte) in short_name[..8].iter_mut().zip(stem.bytes()) {
         *slot = byte;
     }
-    for (slot, byte) in short[8..].iter_mut().zip(extension.bytes()) {
+    for (slot, byte) in short_name[8..].iter_mut().zip(extension.bytes()) {
         *slot = byte;
     }
-    short
+    short_name
 }
 
 /// Formats a short name as `NAME.EXT`.
-fn display_name(short: &[u8; 11]) -> String {
+fn display_name(short_name: &[u8; 11]) -> String {
     let part = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_string();
-    let (stem, extension) = (part(&short[..8]), part(&short[8..]));
+    let (stem, extension) = (part(&short_name[..8]), part(&short_name[8..]));
     if extension.is_empty() { stem } else { format!("{stem}.{extension}") }
 }
 
-fn checksum(short: &[u8; 11]) -> u8 {
-    short.iter().fold(0, |sum: u8, byte| sum.rotate_right(1).wrapping_add(*byte))
+fn checksum(short_name: &[u8; 11]) -> u8 {
+    short_name.iter().fold(0, |sum: u8, byte| sum.rotate_right(1).wrapping_add(*byte))
 }
 
 fn long_entry(ordinal: u8, units: &[u16], checksum: u8) -> [u8; ENTRY] {
@@ -120,9 +123,9 @@ fn long_entry(ordinal: u8, units: &[u16], checksum: u8) -> [u8; ENTRY] {
     entry
 }
 
-pub fn short_entry(short: &[u8; 11], attributes: u8, cluster: u32, bytes: u32) -> [u8; ENTRY] {
+pub fn short_entry(short_name: &[u8; 11], attributes: u8, cluster: u32, bytes: u32) -> [u8; ENTRY] {
     let mut entry = [0; ENTRY];
-    entry[..11].copy_from_slice(short);
+    entry[..11].copy_from_slice(short_name);
     entry[11] = attributes;
     for at in [16, 18, 24] {
         entry[at..at + 2].copy_from_slice(&DATE.to_le_bytes());
@@ -153,31 +156,32 @@ pub struct DirEntry {
 /// Parses a directory. Like other implementations, it ignores a long name whose checksum does not
 /// match the short entry.
 pub fn read(directory: &[u8]) -> Vec<DirEntry> {
-    let mut found = Vec::new();
-    let mut long: Vec<&[u8]> = Vec::new();
+    let mut entries = Vec::new();
+    let mut long_entries: Vec<&[u8]> = Vec::new();
     for (index, entry) in directory.chunks_exact(ENTRY).enumerate() {
         match (entry[0], entry[11]) {
             (0, _) => break,
-            (REMOVED, _) => long.clear(),
-            (_, LONG) => long.push(entry),
-            (b'.', _) => long.clear(),
+            (REMOVED, _) => long_entries.clear(),
+            (_, LONG) => long_entries.push(entry),
+            (b'.', _) => long_entries.clear(),
             (_, attributes) => {
                 if attributes & LABEL == 0 {
-                    found.push(parse_entry(entry, index, &long));
+                    entries.push(parse_entry(entry, index, &long_entries));
                 }
-                long.clear();
+                long_entries.clear();
             }
         }
     }
-    found
+    entries
 }
 
-fn parse_entry(entry: &[u8], entry_index: usize, long: &[&[u8]]) -> DirEntry {
-    let half = |at: usize| u32::from(u16::from_le_bytes([entry[at], entry[at + 1]]));
-    let short: [u8; 11] = entry[..11].try_into().expect("eleven bytes were taken");
-    let belongs = !long.is_empty() && long.iter().all(|part| part[13] == checksum(&short));
+fn parse_entry(entry: &[u8], entry_index: usize, long_entries: &[&[u8]]) -> DirEntry {
+    let read_u16 = |at: usize| u32::from(u16::from_le_bytes([entry[at], entry[at + 1]]));
+    let short_name: [u8; 11] = entry[..11].try_into().expect("eleven bytes were taken");
+    let belongs = !long_entries.is_empty()
+        && long_entries.iter().all(|part| part[13] == checksum(&short_name));
     let mut units: Vec<u16> = Vec::new();
-    for part in long.iter().rev().filter(|_| belongs) {
+    for part in long_entries.iter().rev().filter(|_| belongs) {
         for (at, count) in LONG_NAME_OFFSETS {
             let unit =
                 |index: usize| u16::from_le_bytes([part[at + index * 2], part[at + index * 2 + 1]]);
@@ -185,13 +189,14 @@ fn parse_entry(entry: &[u8], entry_index: usize, long: &[&[u8]]) -> DirEntry {
         }
     }
     let end = units.iter().position(|unit| *unit == 0 || *unit == 0xffff).unwrap_or(units.len());
-    let name = if belongs { String::from_utf16_lossy(&units[..end]) } else { display_name(&short) };
+    let name =
+        if belongs { String::from_utf16_lossy(&units[..end]) } else { display_name(&short_name) };
     DirEntry {
         name,
-        short,
+        short: short_name,
         directory: entry[11] & DIRECTORY != 0,
-        cluster: (half(20) << 16 | half(26)) & super::CLUSTER_BITS,
-        bytes: half(28) | half(30) << 16,
+        cluster: (read_u16(20) << 16 | read_u16(26)) & super::CLUSTER_BITS,
+        bytes: read_u16(28) | read_u16(30) << 16,
         index: entry_index,
     }
 }

@@ -19,9 +19,9 @@ use thiserror::Error;
 const SECTOR: usize = 512;
 /// The FSInfo sector and its backup.
 const FSINFO_SECTORS: [u64; 2] = [1, 7];
-/// End-of-chain marker. Every value from `END_FROM` upwards also ends a chain.
+/// End-of-chain marker. Every value from `END_OF_CHAIN_MIN` upwards also ends a chain.
 const END: u32 = 0x0fff_ffff;
-const END_FROM: u32 = 0x0fff_fff8;
+const END_OF_CHAIN_MIN: u32 = 0x0fff_fff8;
 /// Mask for the cluster number in a FAT entry.
 const CLUSTER_BITS: u32 = 0x0fff_ffff;
 /// The first data cluster, which holds the root directory.
@@ -89,12 +89,13 @@ impl Geometry {
 
     /// Parses the geometry from the boot sector.
     fn parse(sector: &[u8; SECTOR]) -> Result<Geometry, FatError> {
-        let half = |at: usize| u32::from(u16::from_le_bytes([sector[at], sector[at + 1]]));
-        let read_u32 = |at: usize| half(at) | half(at + 2) << 16;
-        let fat32 = sector[510..] == [0x55, 0xaa] && half(11) as usize == SECTOR && half(22) == 0;
+        let read_u16 = |at: usize| u32::from(u16::from_le_bytes([sector[at], sector[at + 1]]));
+        let read_u32 = |at: usize| read_u16(at) | read_u16(at + 2) << 16;
+        let fat32 =
+            sector[510..] == [0x55, 0xaa] && read_u16(11) as usize == SECTOR && read_u16(22) == 0;
         let geometry = Geometry {
             sectors: read_u32(32),
-            reserved: half(14),
+            reserved: read_u16(14),
             table: read_u32(36),
             tables: u32::from(sector[16]),
             cluster: u32::from(sector[13]),

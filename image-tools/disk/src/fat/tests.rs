@@ -78,19 +78,19 @@ fn written_volumes_pass_fsck_and_read_back() {
 #[test]
 fn volumes_are_reproducible_and_the_used_prefix_is_sufficient() {
     let dir = tempfile::tempdir().unwrap();
-    let (first, two) = (dir.path().join("1"), dir.path().join("2"));
+    let (first, second) = (dir.path().join("1"), dir.path().join("2"));
     let written = write(&first, 0, 64 * MIB);
-    assert_eq!(write(&two, 0, 64 * MIB), written);
+    assert_eq!(write(&second, 0, 64 * MIB), written);
     let contents = std::fs::read(&first).unwrap();
-    assert!(contents == std::fs::read(&two).unwrap());
+    assert!(contents == std::fs::read(&second).unwrap());
     // When a slot had other content before, only the used part is written.
-    let mut slot = File::create(&two).unwrap();
+    let mut slot = File::create(&second).unwrap();
     slot.write_all(&vec![0xaa; 64 << 20]).unwrap();
     slot.seek(SeekFrom::Start(0)).unwrap();
     slot.write_all(&contents[..written.used as usize]).unwrap();
     drop(slot);
-    check(&two);
-    assert!(open(&two, 0).read("bramble.toml").is_ok());
+    check(&second);
+    assert!(open(&second, 0).read("bramble.toml").is_ok());
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn serial(label: &str, files: &[(&str, &Content)]) -> u32 {
     label
         .bytes()
         .chain(names)
-        .fold(0x811c_9dc5, |sum: u32, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+        .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
 fn allocate(next: &mut u32, bytes: u64, geometry: &Geometry) -> u32 {
@@ -171,19 +171,19 @@ fn place<'a>(
     let children = children(within, files);
     let names = names(&children)?;
     let mut placed = Vec::new();
-    for ((child, inside), name) in children.into_iter().zip(names) {
+    for ((child, descendants), name) in children.into_iter().zip(names) {
         let path = format!("{within}{child}");
-        let entry = match inside.as_slice() {
+        let entry = match descendants.as_slice() {
             [(file, content)] if *file == path => {
                 let bytes = content.len()?;
                 let cluster = allocate(next, bytes, geometry);
                 AllocatedEntry { name, cluster, bytes, kind: Kind::File(file, content) }
             }
             _ => {
-                let below = format!("{path}/");
-                let size = 2 * entry::ENTRY as u64 + directory_bytes(&below, &inside)?;
+                let prefix = format!("{path}/");
+                let size = 2 * entry::ENTRY as u64 + directory_bytes(&prefix, &descendants)?;
                 let cluster = allocate(next, size, geometry);
-                let kind = Kind::Directory(place(&below, &inside, next, geometry)?);
+                let kind = Kind::Directory(place(&prefix, &descendants, next, geometry)?);
                 AllocatedEntry { name, cluster, bytes: 0, kind }
             }
         };
@@ -212,15 +212,15 @@ impl<D: Write + Seek> Writer<'_, D> {
         for item in placed {
             match &item.kind {
                 Kind::File(path, content) => self.file(path, item, content)?,
-                Kind::Directory(inside) => {
+                Kind::Directory(children) => {
                     let dot = |name: &[u8; 11], cluster| {
                         entry::short_entry(name, entry::DIRECTORY, cluster, 0)
                     };
                     let mut entries = dot(b".          ", item.cluster).to_vec();
                     entries.extend_from_slice(&dot(b"..         ", parent));
-                    entries.extend(entries_of(inside));
+                    entries.extend(entries_of(children));
                     self.directory(item.cluster, entries)?;
-                    self.contents(inside, item.cluster)?;
+                    self.contents(children, item.cluster)?;
                 }
             }
         }
@@ -246,14 +246,18 @@ impl<D: Write + Seek> Writer<'_, D> {
             return Ok(());
         }
         self.seek(self.geometry.position(item.cluster))?;
-        let found = io::copy(&mut content.reader()?.take(item.bytes + 1), self.disk)?;
-        if found != item.bytes {
-            let announced = item.bytes;
-            return Err(FatError::Changed { path: path.into(), announced, found });
+        let copied = io::copy(&mut content.reader()?.take(item.bytes + 1), self.disk)?;
+        if copied != item.bytes {
+            let expected = item.bytes;
+            return Err(FatError::Changed {
+                path: path.into(),
+                announced: expected,
+                found: copied,
+            });
         }
         // Zero the rest of the cluster, so that stale disk data cannot leak into the image.
-        let rest = found.next_multiple_of(self.geometry.cluster_bytes()) - found;
-        self.disk.write_all(&vec![0; rest as usize])?;
+        let padding = copied.next_multiple_of(self.geometry.cluster_bytes()) - copied;
+        self.disk.write_all(&vec![0; padding as usize])?;
         self.chain(item.cluster, item.bytes);
         Ok(())
     }
@@ -281,12 +285,12 @@ impl<D: Write + Seek> Writer<'_, D> {
         let used = self.table.len() as u32;
         let free = geometry.clusters() + FIRST_CLUSTER - used;
         let mut reserved = vec![0; geometry.reserved as usize * SECTOR];
-        let mut put = |sector: u64, bytes: &[u8; SECTOR]| {
+        let mut write_sector = |sector: u64, bytes: &[u8; SECTOR]| {
             reserved[sector as usize * SECTOR..][..SECTOR].copy_from_slice(bytes);
         };
         for at in FSINFO_SECTORS {
-            put(at - 1, &geometry.boot_sector(label, serial));
-            put(at, &fsinfo_sector(free, used));
+            write_sector(at - 1, &geometry.boot_sector(label, serial));
+            write_sector(at, &fsinfo_sector(free, used));
         }
         self.seek(0)?;
         self.disk.write_all(&reserved)?;

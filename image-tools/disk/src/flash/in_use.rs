@@ -18,10 +18,10 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
     let Ok(mut file) = File::open(path) else { return Ok(()) };
     let mut first = Vec::new();
     (&mut file).take(512).read_to_end(&mut first).with_context(failed_to("read", path))?;
-    let ours = first
+    let is_node_image = first
         .first_chunk()
         .is_some_and(|first| Board::from_disk_signature(mbr::signature(first)).is_some());
-    if !ours && first.iter().any(|byte| *byte != 0) {
+    if !is_node_image && first.iter().any(|byte| *byte != 0) {
         let text = format!(
             "{} is not a raw node image (it may be compressed or a VM image). Pass a raw \
              image, an SD card device or, for `flash`, a new file",
@@ -69,8 +69,8 @@ pub fn in_use_reason(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Opt
     if read(disk.join("ro")) == "1" {
         return Some("is write-protected. Check the card's lock switch".into());
     }
-    let inside = fs::read_dir(&disk).into_iter().flatten().flatten().map(|entry| entry.path());
-    let parts = inside.filter(|path| path.join("partition").exists());
+    let entries = fs::read_dir(&disk).into_iter().flatten().flatten().map(|entry| entry.path());
+    let parts = entries.filter(|path| path.join("partition").exists());
     for part in parts.chain([disk.clone()]) {
         let part_name = part.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let number = read(part.join("dev"));

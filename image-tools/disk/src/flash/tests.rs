@@ -55,12 +55,12 @@ fn a_card_holds_the_image_and_its_own_settings() {
     let settings = Settings { hostname: Some("pi-7".into()), ..Settings::default() };
     let changes = Changes { settings, bootstrap_file: Some(b"f".to_vec()) };
     let ready = check(&image, &target, &changes).unwrap();
-    let written = write(&ready, &mut target, &changes, true).unwrap();
+    let unfinished = write(&ready, &mut target, &changes, true).unwrap();
     // The card does not boot if it is removed at this point.
     assert!(fs::read(&card).unwrap()[..512].iter().all(|byte| *byte == UNFINISHED));
-    written.finish().unwrap();
+    unfinished.finish().unwrap();
     let file = || OpenOptions::new().read(true).write(true).open(&card).unwrap();
-    assert_eq!(read(file(), "card", 1, layout::FOUNDING_FILE).unwrap(), b"f");
+    assert_eq!(read(file(), "card", 1, layout::BOOTSTRAP_FILE).unwrap(), b"f");
     let text = read(file(), "card", 1, layout::CONFIG_FILE).unwrap();
     assert!(String::from_utf8(text).unwrap().contains("hostname = \"pi-7\""));
 }
@@ -78,9 +78,9 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
     assert!(fs::read(path("card")).unwrap() == bytes);
     fs::write(path("x.qcow2"), b"QFI\xfb\0\0\0\x03").unwrap();
     assert!(Image::open(&path("x.qcow2")).is_err());
-    let cut = bytes.len() - 512 - 1;
-    fs::write(path("cut.img"), &bytes[..cut]).unwrap();
-    fs::write(path("cut.gz"), crate::initramfs::gzip(&bytes[..cut])).unwrap();
+    let truncated_len = bytes.len() - 512 - 1;
+    fs::write(path("cut.img"), &bytes[..truncated_len]).unwrap();
+    fs::write(path("cut.gz"), crate::initramfs::gzip(&bytes[..truncated_len])).unwrap();
     fs::write(path("broken.gz"), &fs::read(path("x.img.gz")).unwrap()[..1000]).unwrap();
     for (name, expected) in [
         ("cut.img", "is truncated: it has"),
@@ -88,8 +88,9 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
         ("broken.gz", "corrupt or truncated"),
     ] {
         let mut other = Target::open(&path("other-card")).unwrap();
-        let cut = Image::open(&path(name)).unwrap();
-        let error = flash(&cut, &mut other, &Changes::default(), true).unwrap_err().to_string();
+        let truncated_len = Image::open(&path(name)).unwrap();
+        let error =
+            flash(&truncated_len, &mut other, &Changes::default(), true).unwrap_err().to_string();
         assert!(error.contains(expected), "{name}: {error}");
         let written = fs::read(path("other-card")).unwrap();
         assert!(written.iter().take(512).all(|byte| *byte == UNFINISHED), "{name}");
@@ -127,8 +128,8 @@ fn files_that_are_not_node_images_are_rejected() {
     assert!(Target::open(&path("notes.txt")).is_err());
     fs::write(path("empty"), vec![0; 4096]).unwrap();
     image(&path("x.img"));
-    for good in ["absent", "empty", "x.img"] {
-        assert_eq!(check_file(&path(good), dir.path()), Ok(()), "{good}");
+    for accepted in ["absent", "empty", "x.img"] {
+        assert_eq!(check_file(&path(accepted), dir.path()), Ok(()), "{accepted}");
     }
     let backing = path("sys/loop7/loop/backing_file");
     fs::create_dir_all(backing.parent().unwrap()).unwrap();
@@ -140,20 +141,20 @@ fn files_that_are_not_node_images_are_rejected() {
 #[test]
 fn disks_in_use_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let put = |path: &str, text: &str| {
+    let write_file = |path: &str, text: &str| {
         let path = dir.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     };
     for (disk, major) in [("sda", 8), ("sdb", 9), ("sdc", 10), ("sdd", 11), ("sde", 12)] {
-        put(&format!("{disk}/dev"), &format!("{major}:0\n"));
-        put(&format!("{disk}/ro"), "0\n");
-        put(&format!("{disk}/{disk}1/partition"), "1\n");
-        put(&format!("{disk}/{disk}1/dev"), &format!("{major}:1\n"));
+        write_file(&format!("{disk}/dev"), &format!("{major}:0\n"));
+        write_file(&format!("{disk}/ro"), "0\n");
+        write_file(&format!("{disk}/{disk}1/partition"), "1\n");
+        write_file(&format!("{disk}/{disk}1/dev"), &format!("{major}:1\n"));
     }
-    put("sda1/partition", "1\n");
-    put("sdd/sdd1/holders/dm-0", "");
-    put("sde/ro", "1\n");
+    write_file("sda1/partition", "1\n");
+    write_file("sdd/sdd1/holders/dm-0", "");
+    write_file("sde/ro", "1\n");
     let mounts = "22 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n\
                   23 22 0:99 /x /mnt/two rw - btrfs /dev/sdb1 rw\n";
     let swaps = "Filename Type\n/dev/sdc1 partition 1\n";
@@ -165,8 +166,11 @@ fn disks_in_use_are_refused() {
         ("sdd", Some("part of dm-0")),
         ("sde", Some("write-protected")),
     ] {
-        let found = in_use_reason(dir.path(), disk, mounts, swaps);
-        assert!(found.as_deref().unwrap_or("-").contains(part.unwrap_or("-")), "{disk}: {found:?}");
+        let reason = in_use_reason(dir.path(), disk, mounts, swaps);
+        assert!(
+            reason.as_deref().unwrap_or("-").contains(part.unwrap_or("-")),
+            "{disk}: {reason:?}"
+        );
     }
     assert_eq!(in_use_reason(dir.path(), "sdb", "", swaps), None);
 }

@@ -10,25 +10,25 @@ type FormatHint = &'static str;
 pub fn hostname(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint =
         "use at most 63 letters, digits and '-', with no '-' at the start or end";
-    let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let edges = !text.starts_with('-') && !text.ends_with('-');
-    let fits = (1..=63).contains(&text.len()) && edges && text.chars().all(good);
-    fits.then(|| text.to_string()).ok_or(FORM)
+    let valid = (1..=63).contains(&text.len()) && edges && text.chars().all(is_allowed);
+    valid.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn cluster(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use at most 63 letters, digits, '-', '_' and '.'";
-    let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let fits = (1..=63).contains(&text.len()) && text.chars().all(good);
-    fits.then(|| text.to_string()).ok_or(FORM)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let valid = (1..=63).contains(&text.len()) && text.chars().all(is_allowed);
+    valid.then(|| text.to_string()).ok_or(FORM)
 }
 
 /// Checks only the format; bramble detects typos with the token's checksum.
 pub fn token(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use the output of `bramble token`, BRAMBLE-1-...";
-    let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
-    let fits = text.starts_with("BRAMBLE-") && text.len() <= 512 && text.chars().all(good);
-    fits.then(|| text.to_string()).ok_or(FORM)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    let valid = text.starts_with("BRAMBLE-") && text.len() <= 512 && text.chars().all(is_allowed);
+    valid.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn role(text: &str) -> Result<Role, FormatHint> {
@@ -43,15 +43,15 @@ pub fn role(text: &str) -> Result<Role, FormatHint> {
 /// Attributes are passed to bramble as `name:value;name:value`.
 pub fn attribute(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use a non-empty string without ':', ';' or line breaks";
-    let good = |c: char| !c.is_control() && c != ';' && c != ':';
-    let fits = !text.trim().is_empty() && text.chars().all(good);
-    fits.then(|| text.trim().to_string()).ok_or(FORM)
+    let is_allowed = |c: char| !c.is_control() && c != ';' && c != ':';
+    let valid = !text.trim().is_empty() && text.chars().all(is_allowed);
+    valid.then(|| text.trim().to_string()).ok_or(FORM)
 }
 
 pub fn ssid(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use a network name of 1 to 32 bytes";
-    let fits = (1..=32).contains(&text.len()) && !text.chars().any(char::is_control);
-    fits.then(|| text.to_string()).ok_or(FORM)
+    let valid = (1..=32).contains(&text.len()) && !text.chars().any(char::is_control);
+    valid.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn wifi_password(text: &str) -> Result<String, FormatHint> {
@@ -84,9 +84,9 @@ const COUNTRIES: &str = "\
 
 pub fn interface(text: &str) -> Result<String, FormatHint> {
     const FORM: FormatHint = "use a network interface name, for example \"eth1\"";
-    let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let fits = (1..=15).contains(&text.len()) && text.chars().all(good);
-    fits.then(|| text.to_string()).ok_or(FORM)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let valid = (1..=15).contains(&text.len()) && text.chars().all(is_allowed);
+    valid.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn address(text: &str) -> Result<(Ipv4Addr, u8), FormatHint> {
@@ -122,7 +122,7 @@ fn host(text: &str) -> Option<Ipv4Addr> {
 
 pub fn resolver(text: &str) -> Result<IpAddr, FormatHint> {
     let address = text.parse().ok();
-    let address = address.filter(|found: &IpAddr| !found.is_unspecified() && !found.is_multicast());
+    let address = address.filter(|ip: &IpAddr| !ip.is_unspecified() && !ip.is_multicast());
     address.ok_or("use IP addresses, for example [\"192.168.1.1\"]")
 }
 
@@ -141,8 +141,8 @@ pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
     let kind = parts.next().is_some_and(|kind| KINDS.contains(&kind));
     let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let key = parts.next().is_some_and(|key| key.starts_with("AAAA") && key.chars().all(base64));
-    let fits = kind && key && !text.trim().chars().any(char::is_control);
-    fits.then(|| text.trim().to_string()).ok_or(FORM)
+    let valid = kind && key && !text.trim().chars().any(char::is_control);
+    valid.then(|| text.trim().to_string()).ok_or(FORM)
 }
 
 /// Extracts the certificates from PEM text and drops everything else, such as a private key.

@@ -49,20 +49,21 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
         let at = if text.is_char_boundary(at) { at } else { 0 };
         let start = text[..at].rfind('\n').map_or(0, |before| before + 1);
         let mut end = text[start..].find('\n').map_or(text.len(), |end| start + end);
-        let bad = text[start..end].trim().to_string();
+        let invalid_line = text[start..end].trim().to_string();
         let line = line_of(&text, start);
-        let mut what = "line ignored";
-        if bad.starts_with('[') {
+        let mut action = "line ignored";
+        if invalid_line.starts_with('[') {
             end = text[end..].find("\n[").map_or(text.len(), |next| end + next);
-            what = "section ignored";
+            action = "section ignored";
         }
-        let excerpt: String = bad.chars().take(SHOWN_MAX).collect();
-        let excerpt = if is_secret(&bad) { "(redacted)".into() } else { format!("{excerpt:?}") };
-        let message = format!("{}: {excerpt}; {what}", error.message().replace('\n', " "));
+        let excerpt: String = invalid_line.chars().take(SHOWN_MAX).collect();
+        let excerpt =
+            if is_secret(&invalid_line) { "(redacted)".into() } else { format!("{excerpt:?}") };
+        let message = format!("{}: {excerpt}; {action}", error.message().replace('\n', " "));
         complaints.push(ConfigWarning { line, text: message });
         let blank: String =
             text[start..end].chars().map(|c| if c == '\n' { '\n' } else { ' ' }).collect();
-        if bad.is_empty() {
+        if invalid_line.is_empty() {
             break;
         }
         text.replace_range(start..end, &blank);
@@ -100,10 +101,10 @@ impl<'a> Reader<'a> {
     /// Returns all warnings, sorted by line.
     pub fn finish(mut self) -> Vec<ConfigWarning> {
         self.warnings.sort_by_key(|complaint| complaint.line);
-        let more = self.warnings.len().saturating_sub(WARNINGS_MAX);
+        let omitted = self.warnings.len().saturating_sub(WARNINGS_MAX);
         self.warnings.truncate(WARNINGS_MAX);
-        if let (Some(last), true) = (self.warnings.last_mut(), more > 0) {
-            last.text += &format!(" (and {more} more)");
+        if let (Some(last), true) = (self.warnings.last_mut(), omitted > 0) {
+            last.text += &format!(" (and {omitted} more)");
         }
         self.warnings
     }
@@ -131,8 +132,8 @@ impl<'a> Reader<'a> {
         value: &Value<'_>,
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
-        let found = value.as_text().ok_or("use a quoted string").and_then(check);
-        found.map_err(|form| self.reject_value(value, form)).ok()
+        let result = value.as_text().ok_or("use a quoted string").and_then(check);
+        result.map_err(|hint| self.reject_value(value, hint)).ok()
     }
 
     /// Like [`Self::text`], but omits the value from warnings.
@@ -141,8 +142,8 @@ impl<'a> Reader<'a> {
         value: &Value<'_>,
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
-        let found = value.as_text().ok_or("use a quoted string").and_then(check);
-        found.map_err(|form| self.warn(value, format!("{}: {form}", value.name))).ok()
+        let result = value.as_text().ok_or("use a quoted string").and_then(check);
+        result.map_err(|hint| self.warn(value, format!("{}: {hint}", value.name))).ok()
     }
 
     /// Returns the valid values of a list.
@@ -161,27 +162,27 @@ impl<'a> Reader<'a> {
                 }
             };
         };
-        let mut good = Vec::new();
+        let mut valid = Vec::new();
         for item in items.iter() {
             let item = Value {
                 name: value.name.clone(),
                 at: item.span().start,
                 value: item.get_ref().clone(),
             };
-            good.extend(self.text(&item, check));
+            valid.extend(self.text(&item, check));
         }
-        good
+        valid
     }
 
     /// Returns an attribute's value as a string. Integers and booleans are also accepted.
     pub fn attribute(&mut self, name: &str, value: &Value<'_>) -> Option<String> {
-        if let Err(form) = check::attribute(name) {
-            self.warn(value, format!("invalid attribute name {name:?}; {form}"));
+        if let Err(hint) = check::attribute(name) {
+            self.warn(value, format!("invalid attribute name {name:?}; {hint}"));
             return None;
         }
         match &value.value {
             DeValue::Integer(number) => Some(number.as_str().to_string()),
-            DeValue::Boolean(on) => Some(on.to_string()),
+            DeValue::Boolean(enabled) => Some(enabled.to_string()),
             _ => self.text(value, check::attribute),
         }
     }
@@ -200,13 +201,13 @@ impl<'a> Reader<'a> {
             return None;
         }
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
-            let form = "use a name from `bramble up --help`, without --";
-            self.warn(value, format!("invalid setting {:?} in [bramble]; {form}", key));
+            let name_hint = "use a name from `bramble up --help`, without --";
+            self.warn(value, format!("invalid setting {:?} in [bramble]; {name_hint}", key));
             return None;
         }
         match &value.value {
             DeValue::String(text) => Some(Setting::Text(text.to_string())),
-            DeValue::Boolean(on) => Some(Setting::Flag(*on)),
+            DeValue::Boolean(enabled) => Some(Setting::Flag(*enabled)),
             DeValue::Integer(number) => {
                 let number = i64::from_str_radix(number.as_str(), number.radix());
                 number
@@ -243,17 +244,17 @@ impl<'a> Reader<'a> {
         self.push(at, text);
     }
 
-    fn reject_value(&mut self, value: &Value<'_>, form: &str) {
-        let written = match &value.value {
+    fn reject_value(&mut self, value: &Value<'_>, hint: &str) {
+        let actual = match &value.value {
             DeValue::String(text) => format!("{:?}", text.as_ref()),
             DeValue::Integer(number) => number.as_str().to_string(),
-            DeValue::Boolean(on) => on.to_string(),
+            DeValue::Boolean(enabled) => enabled.to_string(),
             DeValue::Array(_) => "an array".into(),
             other => format!("a {}", other.type_str()),
         };
         // An invalid token may still contain most of the secret, so redact it.
-        let written = if value.name == "token" { "not a token".into() } else { written };
-        self.warn(value, format!("{} is {written}; {form}", value.name));
+        let actual = if value.name == "token" { "not a token".into() } else { actual };
+        self.warn(value, format!("{} is {actual}; {hint}", value.name));
     }
 
     fn push(&mut self, at: usize, text: String) {

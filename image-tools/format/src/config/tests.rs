@@ -144,21 +144,24 @@ fn every_mistake_is_reported_and_the_rest_applies() {
         ("[bramble]\nhttp = [1]", "bramble.http is a array; use a string, a number, true or false"),
     ];
     for (text, complaint) in cases {
-        let (_, found) = parse(text);
+        let (_, warnings) = parse(text);
         let line = text.lines().count();
-        assert_eq!(found, [format!("bramble.toml line {line}: {complaint}")], "{text}");
-        let (config, found) = parse(&format!("cluster = \"home\"\n{text}"));
+        assert_eq!(warnings, [format!("bramble.toml line {line}: {complaint}")], "{text}");
+        let (config, warnings) = parse(&format!("cluster = \"home\"\n{text}"));
         assert_eq!(config.cluster.as_deref(), Some("home"), "{text}");
-        assert_eq!(found, [format!("bramble.toml line {}: {complaint}", line + 1)], "{text}");
+        assert_eq!(warnings, [format!("bramble.toml line {}: {complaint}", line + 1)], "{text}");
     }
 }
 
 #[test]
 fn an_invalid_password_disables_wifi_and_is_not_shown() {
-    let (config, found) = parse("[wifi]\nssid = \"home\"\npassword = \"short\"");
+    let (config, warnings) = parse("[wifi]\nssid = \"home\"\npassword = \"short\"");
     assert_eq!(config.wifi, None);
-    assert!(found[0].starts_with("bramble.toml line 3: wifi.password: use 8 to 63"), "{found:?}");
-    assert!(!found[0].contains("short"));
+    assert!(
+        warnings[0].starts_with("bramble.toml line 3: wifi.password: use 8 to 63"),
+        "{warnings:?}"
+    );
+    assert!(!warnings[0].contains("short"));
     let (config, _) = parse("[wifi]\nssid = \"open\"\npassword = \"\"");
     assert_eq!(config.wifi.unwrap().password, None);
 }
@@ -177,9 +180,9 @@ fn an_invalid_token_does_not_create_a_new_cluster() {
         "[bramble]\ntoken = \"BRAMBLE-1-ab-cd\"",
         "  BRAMBLE-1-ab-cd",
     ] {
-        let (config, found) = parse(slip);
+        let (config, warnings) = parse(slip);
         assert_eq!(config.token, Token::Invalid, "{slip}");
-        assert!(found.len() == 1 && !found[0].contains("cd"), "{slip}: {found:?}");
+        assert!(warnings.len() == 1 && !warnings[0].contains("cd"), "{slip}: {warnings:?}");
     }
     assert_eq!(parse("#token = \"BRAMBLE-1-...\"\nhostname = \"a\"").0.token, Token::None);
 }
@@ -190,11 +193,11 @@ fn an_invalid_toml_line_is_skipped() {
         ["hostname = pi kitchen", "hostname = \"pi", "hostname", "= 3", "[wifi\nssid = \"a\""]
     {
         let text = format!("cluster = \"home\"\n{broken}\n[network]\naddress = \"10.0.0.2/8\"\n");
-        let (config, found) = parse(&text);
-        assert_eq!(found.len(), 1, "{broken}: {found:?}");
-        assert!(found[0].starts_with("bramble.toml line 2: "), "{broken}: {found:?}");
-        assert_eq!(config.cluster.as_deref(), Some("home"), "{broken}: {found:?}");
-        assert!(config.network.address.is_some(), "{broken}: {found:?}");
+        let (config, warnings) = parse(&text);
+        assert_eq!(warnings.len(), 1, "{broken}: {warnings:?}");
+        assert!(warnings[0].starts_with("bramble.toml line 2: "), "{broken}: {warnings:?}");
+        assert_eq!(config.cluster.as_deref(), Some("home"), "{broken}: {warnings:?}");
+        assert!(config.network.address.is_some(), "{broken}: {warnings:?}");
     }
 }
 
@@ -226,8 +229,8 @@ fn the_bramble_config_is_derived_from_the_node_config() {
 #[test]
 fn files_are_read_as_editors_save_them() {
     let text = "hostname = \"a\"\r\n";
-    let utf16 = |mark: [u8; 2], unit: fn(u16) -> [u8; 2]| {
-        mark.into_iter().chain(text.encode_utf16().flat_map(unit)).collect::<Vec<u8>>()
+    let utf16 = |bom: [u8; 2], unit: fn(u16) -> [u8; 2]| {
+        bom.into_iter().chain(text.encode_utf16().flat_map(unit)).collect::<Vec<u8>>()
     };
     let forms = [
         text.as_bytes().to_vec(),
@@ -250,8 +253,8 @@ fn only_the_certificates_of_a_pem_text_are_kept() {
     let (config, complaints) = NodeConfig::parse(&pasted);
     assert_eq!((config.ca_certificates, complaints), (vec![certificate.to_string()], vec![]));
     let lost_line = certificate.replace("\nAAAA\n", "\n");
-    for bad in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?"), &lost_line] {
-        assert!(ca_certificates(bad).is_err(), "{bad}");
+    for invalid in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?"), &lost_line] {
+        assert!(ca_certificates(invalid).is_err(), "{invalid}");
     }
 }
 

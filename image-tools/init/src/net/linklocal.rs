@@ -84,9 +84,9 @@ fn claims(frame: &[u8], mac: [u8; 6], address: Ipv4Addr) -> bool {
         return false;
     };
     let (sender, senders, target) = (&arp[22..28], &arp[28..32], &arp[38..42]);
-    let theirs = sender != mac;
+    let from_other_host = sender != mac;
     let address = address.octets();
-    theirs && (senders == address || (senders == [0; 4] && target == address))
+    from_other_host && (senders == address || (senders == [0; 4] && target == address))
 }
 
 #[cfg(test)]

@@ -41,9 +41,9 @@ pub struct Network {
 impl Network {
     /// Sets up the loopback interface.
     pub fn start() -> Self {
-        let up =
+        let result =
             netlink::up("lo").and_then(|()| netlink::add_address("lo", Ipv4Addr::LOCALHOST, 8));
-        if let Err(error) = up {
+        if let Err(error) = result {
             log(&format!("lo: {error}"));
         }
         Self::default()
@@ -88,14 +88,14 @@ impl Network {
     /// Returns warnings for Wi-Fi interfaces that failed to connect.
     pub fn unconnected(&self, config: &NodeConfig) -> Vec<String> {
         let Some(wifi) = &config.wifi else { return Vec::new() };
-        let lost = |(radio, since): &(&String, &Instant)| {
+        let is_unconnected = |(radio, since): &(&String, &Instant)| {
             since.elapsed() >= WIFI_CONNECT_TIMEOUT && !has_carrier(radio)
         };
         let to_message = |(radio, _): (&String, &Instant)| {
             let name = &wifi.ssid;
             format!("{radio} is not connected to \"{name}\". Check ssid, password and country")
         };
-        self.wifi_started_at.iter().filter(lost).map(to_message).collect()
+        self.wifi_started_at.iter().filter(is_unconnected).map(to_message).collect()
     }
 
     fn set_up(
@@ -183,6 +183,7 @@ fn carrier_changes(interface: &str) -> u64 {
 
 /// Returns the name and IPv4 address of each interface that has an address.
 pub fn addresses() -> Vec<(String, Ipv4Addr)> {
-    let with = |(name, lease): (String, Lease)| lease.address.map(|(address, _)| (name, address));
-    Lease::all().into_iter().filter_map(with).collect()
+    let with_address =
+        |(name, lease): (String, Lease)| lease.address.map(|(address, _)| (name, address));
+    Lease::all().into_iter().filter_map(with_address).collect()
 }

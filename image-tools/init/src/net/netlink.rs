@@ -108,7 +108,7 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
 }
 
 fn parse_ack(response: &[u8]) -> io::Result<()> {
-    let kind = response.get(4..6).map(|two| u16::from_ne_bytes([two[0], two[1]]));
+    let kind = response.get(4..6).map(|bytes| u16::from_ne_bytes([bytes[0], bytes[1]]));
     let code = response.get(HEADER_BYTES..HEADER_BYTES + 4);
     match (kind, code) {
         (Some(NLMSG_ERROR), Some(code)) => {

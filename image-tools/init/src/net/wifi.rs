@@ -48,8 +48,8 @@ mod tests {
     #[test]
     fn ssid_and_passphrase_are_passed_unchanged() {
         let mut wifi = Wifi { ssid: "a\"b".into(), password: None, country: Some("DE".into()) };
-        let open = "country=DE\nnetwork={\n\tssid=612262\n\tscan_ssid=1\n\tkey_mgmt=NONE\n}\n";
-        assert_eq!(config(&wifi), open);
+        let expected = "country=DE\nnetwork={\n\tssid=612262\n\tscan_ssid=1\n\tkey_mgmt=NONE\n}\n";
+        assert_eq!(config(&wifi), expected);
         (wifi.password, wifi.country) = (Some("pass \"word\"".into()), None);
         let text = config(&wifi);
         assert!(

@@ -24,11 +24,11 @@ impl Node {
                 return self.stage(path, pending);
             }
             Request::Try { alone: standalone, drained } => match self.slots.try_spare() {
-                Ok(how) => {
+                Ok(mode) => {
                     if standalone {
                         self_update::record(self.slots.running().other(), drained);
                     }
-                    self.pending_shutdown = Some(how);
+                    self.pending_shutdown = Some(mode);
                     Reply::Done
                 }
                 Err(error) => reject(&error),

@@ -76,8 +76,8 @@ impl Node {
         // From here on, only the main loop may reap children.
         let signals = take_signals()?;
         network.reconcile(&settings.config, &hostname, &mut services);
-        let runs = has_data && !token_refused;
-        if runs {
+        let bramble_enabled = has_data && !token_refused;
+        if bramble_enabled {
             services.add(bramble::prepare(&settings, log_is_shown()));
         }
         match ssh::server(&settings.config.ssh_keys) {
@@ -99,7 +99,7 @@ impl Node {
             watchdog,
             reporter: StatusReporter::new(),
             cluster_poll: ClusterPoll::default(),
-            bramble_enabled: runs,
+            bramble_enabled,
             self_confirm_slot: self_update::pending_slot(),
             loading: None,
             failed_loads: 0,

@@ -43,7 +43,7 @@ fn the_example_is_valid() {
 
 #[test]
 fn every_mistake_is_reported_with_its_location_and_a_fix() {
-    for (text, want) in [
+    for (text, expected) in [
         ("", "m1: {type: master}"),
         ("{}", "m1: {type: master}"),
         ("[1]", "m1: {type: master}"),
@@ -70,12 +70,12 @@ fn every_mistake_is_reported_with_its_location_and_a_fix() {
     ] {
         let message = parse(text, "f.yaml").unwrap_err().to_string();
         assert!(
-            message.contains(want) && message.starts_with("f.yaml: "),
+            message.contains(expected) && message.starts_with("f.yaml: "),
             "{text:?} says {message:?}"
         );
     }
-    let many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();
-    assert!(parse(&many, "f").unwrap_err().to_string().contains("no free address for m55"));
+    let too_many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();
+    assert!(parse(&too_many, "f").unwrap_err().to_string().contains("no free address for m55"));
 }
 
 #[test]

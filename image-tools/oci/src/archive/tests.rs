@@ -58,16 +58,23 @@ fn loads_every_form_and_packing() {
         ("layout, gzip", layout(&[(name, &image)], gzip)),
         ("layout, zstd", layout(&[(name, &image)], zstd)),
     ];
-    for (form, members) in forms {
+    for (format_name, members) in forms {
         for compress in [plain, gzip, zstd] {
             let (dir, store) = open();
-            let images = load(&store, compress(&pack(&members))).expect(form);
-            assert_eq!(images.len(), 1, "{form}");
-            assert_eq!(images[0].reference, "docker.io/library/example:1", "{form}");
+            let images = load(&store, compress(&pack(&members))).expect(format_name);
+            assert_eq!(images.len(), 1, "{format_name}");
+            assert_eq!(images[0].reference, "docker.io/library/example:1", "{format_name}");
             check_sample(&store, &images[0]);
-            assert_eq!(std::fs::read_dir(dir.path().join("tmp")).unwrap().count(), 0, "{form}");
-            let left = listing(dir.path());
-            assert!(!left.iter().any(|line| line.contains("pending")), "{form}: {left:?}");
+            assert_eq!(
+                std::fs::read_dir(dir.path().join("tmp")).unwrap().count(),
+                0,
+                "{format_name}"
+            );
+            let remaining = listing(dir.path());
+            assert!(
+                !remaining.iter().any(|line| line.contains("pending")),
+                "{format_name}: {remaining:?}"
+            );
             // The same after the store was opened again from its files.
             drop(store);
             check_sample(&Store::open(dir.path()).unwrap(), &images[0]);
@@ -90,8 +97,8 @@ fn names_come_from_where_tools_put_them() {
         references(pack(&docker_save_old(&image, &tags))),
         ["docker.io/library/one:1", "localhost:5000/two:latest"]
     );
-    let two = layout(&[("b:1", &image), ("a:1", &image)], gzip);
-    assert_eq!(references(pack(&two)), ["docker.io/library/a:1", "docker.io/library/b:1"]);
+    let two_images = layout(&[("b:1", &image), ("a:1", &image)], gzip);
+    assert_eq!(references(pack(&two_images)), ["docker.io/library/a:1", "docker.io/library/b:1"]);
     let mut members = Members::new();
     let mut entry = image_blobs(&mut members, &image, gzip);
     entry["annotations"] = json!({"io.containerd.image.name": "host.local/app:2",
@@ -105,47 +112,46 @@ fn chooses_the_platform_in_nested_indexes() {
         return;
     }
     let host = Platform::host();
-    let of =
+    let image_of =
         |text: &str| TestImage::new(&host.architecture, vec![Tar::new().file("f", text).done()]);
     let mut members = Members::new();
     let mut entry = |text: &str, architecture: &str, variant: Option<&str>| {
-        let mut entry = image_blobs(&mut members, &of(text), zstd);
+        let mut entry = image_blobs(&mut members, &image_of(text), zstd);
         entry["platform"] = json!({"os": "linux", "architecture": architecture});
         if let Some(variant) = variant {
             entry["platform"]["variant"] = json!(variant);
         }
         entry
     };
-    let wrong = entry("wrong", "s390x", None);
-    let right = entry("right", &host.architecture, host.variant.as_deref());
+    let mismatched = entry("wrong", "s390x", None);
+    let matching = entry("right", &host.architecture, host.variant.as_deref());
     let attestation = entry("attestation", "unknown", None);
     let attestation = {
         let mut attestation = attestation;
         attestation["platform"]["os"] = json!("unknown");
         attestation
     };
-    let inner =
-        json!({"schemaVersion": 2, "manifests": [wrong.clone(), right.clone(), attestation]});
+    let inner = json!({"schemaVersion": 2, "manifests": [mismatched.clone(), matching.clone(), attestation]});
     let media = crate::model::OCI_INDEX;
     let mut inner = descriptor(&mut members, media, inner.to_string().as_bytes());
     inner["annotations"] = json!({"org.opencontainers.image.ref.name": "multi:1"});
     let (_dir, store) = open();
     let images = load(&store, pack(&with_index(members.clone(), &[inner.clone()]))).unwrap();
-    assert_eq!(images[0].digest.to_string(), right["digest"]);
+    assert_eq!(images[0].digest.to_string(), matching["digest"]);
     assert_eq!(images[0].index_digest.as_ref().unwrap().to_string(), inner["digest"]);
     let dirs = store.layer_dirs(&images[0]);
     assert_eq!(std::fs::read(dirs[0].join("f")).unwrap(), b"right");
     // Found by the digests of the index and of the manifest, but not under another name.
-    for (name, found) in [("multi", true), ("other", false)] {
-        for digest in [&inner["digest"], &right["digest"]] {
+    for (name, expected) in [("multi", true), ("other", false)] {
+        for digest in [&inner["digest"], &matching["digest"]] {
             let reference = format!("{name}@{}", digest.as_str().unwrap()).parse().unwrap();
-            assert_eq!(store.find(&reference).is_some(), found, "{reference}");
+            assert_eq!(store.find(&reference).is_some(), expected, "{reference}");
         }
     }
 
-    let mut other = wrong.clone();
+    let mut other = mismatched.clone();
     other["platform"]["architecture"] = json!("mips");
-    let foreign: Vec<_> = [wrong, other]
+    let foreign: Vec<_> = [mismatched, other]
         .into_iter()
         .map(|mut entry| {
             entry["annotations"] = json!({"org.opencontainers.image.ref.name": "foreign"});
@@ -246,20 +252,20 @@ fn every_truncation_is_refused_and_leaves_nothing() {
         let archive = pack(&members);
         // Two blocks of zeros end an archive; one is enough to detect the end.
         let needed = archive.len() - 1024;
-        for cut in (0..needed).step_by(509).chain([needed, needed + 511]) {
-            refused(&store, archive[..cut].to_vec());
+        for length in (0..needed).step_by(509).chain([needed, needed + 511]) {
+            refused(&store, archive[..length].to_vec());
         }
         for compress in [gzip, zstd] {
             let compressed = compress(&archive);
-            for cut in
+            for length in
                 (0..compressed.len()).step_by(compressed.len() / 40).chain([compressed.len() - 1])
             {
-                refused(&store, compressed[..cut].to_vec());
+                refused(&store, compressed[..length].to_vec());
             }
         }
         // The complete archive loads, so the truncation was the only problem.
-        let (_dir, fresh) = open();
-        load(&fresh, archive).unwrap();
+        let (_dir, fresh_store) = open();
+        load(&fresh_store, archive).unwrap();
     }
 }
 
@@ -429,8 +435,8 @@ fn an_aborted_upload_leaves_nothing() {
     let (dir, store) = open();
     let before = listing(dir.path());
     let archive = pack(&docker_save_old(&TestImage::sample(), &["x"]));
-    let lost = AbortingReader(Cursor::new(archive[..archive.len() / 2].to_vec()));
-    let error = load_archive(&store, lost, &Naming::default(), &mut |_| {}).unwrap_err();
+    let reader = AbortingReader(Cursor::new(archive[..archive.len() / 2].to_vec()));
+    let error = load_archive(&store, reader, &Naming::default(), &mut |_| {}).unwrap_err();
     assert!(chain(&error).contains("aborted"), "{error}");
     assert_eq!(listing(dir.path()), before);
 }

@@ -121,9 +121,9 @@ fn every_format_extracts_the_same_file() {
         let lab = Fixture::new();
         lab.extract(&bytes, format).unwrap_or_else(|error| panic!("{name}: {error:?}"));
         assert_eq!(lab.read("d/f"), "hello\n", "{name}");
-        let found = fs::metadata(lab.sandbox().join("d/f")).unwrap();
-        assert_eq!(found.permissions().mode() & 0o7000, 0, "{name}");
-        assert_eq!((found.uid(), found.gid()), (0, 0), "{name}");
+        let metadata = fs::metadata(lab.sandbox().join("d/f")).unwrap();
+        assert_eq!(metadata.permissions().mode() & 0o7000, 0, "{name}");
+        assert_eq!((metadata.uid(), metadata.gid()), (0, 0), "{name}");
     }
 }
 
@@ -139,16 +139,16 @@ fn whiteouts_are_plain_names_here_and_links_stay_links() {
 
 #[test]
 fn entries_cannot_escape_the_directory() {
-    let mut up = tar::Builder::new(Vec::new());
+    let mut traversal = tar::Builder::new(Vec::new());
     let mut evil = header(tar::EntryType::Regular, 1, 0o644);
     evil.as_old_mut().name[..9].copy_from_slice(b"../secret");
     evil.set_cksum();
-    up.append(&evil, &b"x"[..]).unwrap();
+    traversal.append(&evil, &b"x"[..]).unwrap();
     let mut zip = zip::ZipWriter::new(io::Cursor::new(Vec::new()));
     zip.start_file("../secret", SimpleFileOptions::default()).unwrap();
     zip.write_all(b"x").unwrap();
     let cases = [
-        (up.into_inner().unwrap(), ArchiveFormat::Tar),
+        (traversal.into_inner().unwrap(), ArchiveFormat::Tar),
         (zip.finish().unwrap().into_inner(), ArchiveFormat::Zip),
     ];
     for (bytes, format) in cases {
@@ -187,9 +187,9 @@ fn files_are_placed_under_their_names() {
     let mode = fs::metadata(lab.sandbox().join("a/b")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o644);
     fs::write(&file, "3").unwrap();
-    for bad in ["", ".", "/etc/x", "../x", "a/../../x"] {
-        let error = place(&file, Source::Moved, &lab.sandbox(), bad, 0o644).unwrap_err();
-        assert!(matches!(error, ExtractError::Destination(_)), "{bad}: {error:?}");
+    for invalid in ["", ".", "/etc/x", "../x", "a/../../x"] {
+        let error = place(&file, Source::Moved, &lab.sandbox(), invalid, 0o644).unwrap_err();
+        assert!(matches!(error, ExtractError::Destination(_)), "{invalid}: {error:?}");
     }
 }
 

@@ -162,8 +162,8 @@ impl Import {
         progress: Progress<'_>,
     ) -> Result<Image, ImportError> {
         let host = Platform::host();
-        let proven = self.verify(parts, source).await?;
-        let platform = proven.config.platform(&host);
+        let verified = self.verify(parts, source).await?;
+        let platform = verified.config.platform(&host);
         if host.rank(&platform).is_none() {
             let (offered, host) = (platform.to_string(), host.to_string());
             // Some images are mislabelled, so accept this image if a peer with the same platform
@@ -184,15 +184,15 @@ impl Import {
         let image = Image {
             reference: self.name.to_string(),
             digest: parts.digest().clone(),
-            index_digest: proven.index_digest,
+            index_digest: verified.index_digest,
             config_digest: parts.config.digest.clone(),
             platform: platform.to_string(),
             size_bytes: layers.iter().map(|layer| layer.unpacked_bytes).sum(),
             layers,
-            config: proven.config.config,
+            config: verified.config.config,
             created_unix_s: parts.created_unix_s.min(now_unix_s()),
         };
-        self.commit(image, proven.documents).await
+        self.commit(image, verified.documents).await
     }
 
     /// Verifies the chain of digests from the image reference to the layers.
@@ -259,10 +259,13 @@ impl Import {
             let bytes = session.existing_layer_size(&diff_id);
             Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&diff_id))))
         });
-        if let Some((bytes, other)) = existing.await? {
+        if let Some((bytes, existing_blob)) = existing.await? {
             meter.skip(part.blob.size);
             let came = self.received().contains_key(&part.blob.digest);
-            return Ok(layer(other.as_ref().filter(|_| !came).unwrap_or(&part.blob.digest), bytes));
+            return Ok(layer(
+                existing_blob.as_ref().filter(|_| !came).unwrap_or(&part.blob.digest),
+                bytes,
+            ));
         }
         let staged = self.blob(&part.blob, source, meter).await?;
         let (diff_id, archive) = (part.diff_id.clone(), staged.clone());
@@ -302,19 +305,21 @@ impl Import {
     async fn document<S: BlobSource>(
         &self,
         blob: &Blob,
-        what: &str,
+        description: &str,
         source: &S,
     ) -> Result<Vec<u8>, ImportError> {
         if blob.size > DOCUMENT_BYTES_MAX {
-            let (what, actual) = (what.to_owned(), blob.size);
+            let (description, actual) = (description.to_owned(), blob.size);
             let expected = DOCUMENT_BYTES_MAX;
-            return Err(StoreError::SizeMismatch { what, expected, actual }.into());
+            return Err(StoreError::SizeMismatch { what: description, expected, actual }.into());
         }
-        let bytes = transfer::read(blob, what, source).await?;
+        let bytes = transfer::read(blob, description, source).await?;
         let digest = Digest::of(&bytes);
         if digest != blob.digest {
-            let (what, expected) = (what.to_owned(), blob.digest.clone());
-            return Err(StoreError::DigestMismatch { what, expected, actual: digest }.into());
+            let (description, expected) = (description.to_owned(), blob.digest.clone());
+            return Err(
+                StoreError::DigestMismatch { what: description, expected, actual: digest }.into()
+            );
         }
         Ok(bytes)
     }
@@ -347,8 +352,8 @@ fn check_one_layer_per_blob(parts: &Parts) -> Result<(), ImportError> {
         let first = *layers.entry(&blob.digest).or_insert(diff_id);
         if first != diff_id {
             let (expected, actual) = (diff_id.clone(), first.clone());
-            let what = format!("layer in {}", blob.digest);
-            return Err(StoreError::DigestMismatch { what, expected, actual }.into());
+            let description = format!("layer in {}", blob.digest);
+            return Err(StoreError::DigestMismatch { what: description, expected, actual }.into());
         }
     }
     Ok(())

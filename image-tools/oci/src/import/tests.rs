@@ -162,21 +162,21 @@ async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
     if !is_root("a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away") {
         return;
     }
-    let (bad, good, to) = (node(), node(), node());
+    let (corrupt, healthy, to) = (node(), node(), node());
     let image = TestImage::new("", vec![large().layers.remove(0)]);
-    for holder in [&bad, &good] {
+    for holder in [&corrupt, &healthy] {
         holder.load(&docker_save_old(&image, &["x"]));
     }
-    bad.corrupt.store(true, Ordering::SeqCst);
-    let error = import_from(&to, &bad, "x").await.unwrap_err();
+    corrupt.corrupt.store(true, Ordering::SeqCst);
+    let error = import_from(&to, &corrupt, "x").await.unwrap_err();
     assert!(error.is_corrupt(), "{error:?}");
-    assert_eq!(bad.offsets(), [0], "asked once");
+    assert_eq!(corrupt.offsets(), [0], "asked once");
 
     // The bad node leaves a corrupt partial file, which must not be blamed on the good node.
-    bad.truncate_at.store(10_000, Ordering::SeqCst);
-    import_from(&to, &bad, "x").await.unwrap_err();
-    import_from(&to, &good, "x").await.unwrap();
-    assert_eq!(good.offsets(), [10_000, 0]);
+    corrupt.truncate_at.store(10_000, Ordering::SeqCst);
+    import_from(&to, &corrupt, "x").await.unwrap_err();
+    import_from(&to, &healthy, "x").await.unwrap();
+    assert_eq!(healthy.offsets(), [10_000, 0]);
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
     swapped.layers[0].blob = x.layers[1].blob.clone();
     let mut endless = x.clone();
     endless.config.size = u64::MAX;
-    for (what, parts) in [
+    for (case, parts) in [
         ("layers", wrong_layers),
         ("configuration", wrong_config),
         ("blob", swapped),
@@ -201,7 +201,7 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
     ] {
         let import = Import::begin(&to.store, &"x:1".parse().unwrap()).await.unwrap();
         let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
-        assert!(error.is_corrupt(), "{what}: {error:?}");
+        assert!(error.is_corrupt(), "{case}: {error:?}");
         import.finish().await.unwrap();
     }
     // The image does not match the requested digest.

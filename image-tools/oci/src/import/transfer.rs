@@ -57,8 +57,8 @@ impl<'a> ProgressMeter<'a> {
         if last_report.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *last_report = Some(Instant::now());
             let (name, node) = (self.name, self.node);
-            let of = amount(done.min(self.total), self.total);
-            (self.progress)(format!("{name}: fetching image from {node}: {of}"));
+            let fetched = amount(done.min(self.total), self.total);
+            (self.progress)(format!("{name}: fetching image from {node}: {fetched}"));
         }
     }
 
@@ -95,10 +95,10 @@ pub(super) async fn fetch<S: BlobSource>(
     meter: &ProgressMeter<'_>,
 ) -> Result<Staged, ImportError> {
     let digest = blob.digest.clone();
-    let open = bench.run_blocking(move |session| {
+    let opening = bench.run_blocking(move |session| {
         Ok::<_, ImportError>(Partial::open(session.store(), &digest)?)
     });
-    let mut partial = open.await?;
+    let mut partial = opening.await?;
     loop {
         meter.skip(partial.size());
         if partial.size() < blob.size {
@@ -110,11 +110,13 @@ pub(super) async fn fetch<S: BlobSource>(
         }
         let resumed = partial.is_resumed();
         meter.subtract(partial.size());
-        let empty = move |_: &Session| Ok::<_, ImportError>(partial.restart()?);
-        partial = bench.run_blocking(empty).await?;
+        let restart = move |_: &Session| Ok::<_, ImportError>(partial.restart()?);
+        partial = bench.run_blocking(restart).await?;
         if !resumed {
-            let (what, expected) = (format!("layer {}", blob.digest), blob.digest.clone());
-            return Err(StoreError::DigestMismatch { what, expected, actual: digest }.into());
+            let (description, expected) = (format!("layer {}", blob.digest), blob.digest.clone());
+            return Err(
+                StoreError::DigestMismatch { what: description, expected, actual: digest }.into()
+            );
         }
         tracing::info!(blob = %blob.digest, "resumed blob does not match its digest, restarting the transfer");
     }
@@ -129,9 +131,9 @@ async fn continue_from<S: BlobSource>(
     source: &S,
     meter: &ProgressMeter<'_>,
 ) -> Result<Partial, ImportError> {
-    let what = || format!("layer {}", blob.digest);
-    let broke = |source| ImportError::Transfer { what: what(), source };
-    let left = blob.size - partial.size();
+    let description = || format!("layer {}", blob.digest);
+    let broke = |source| ImportError::Transfer { what: description(), source };
+    let remaining = blob.size - partial.size();
     let mut reader = source.open(&blob.digest, partial.size()).await.map_err(broke)?;
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let writing = bench.run_blocking(move |session| {
@@ -141,13 +143,13 @@ async fn continue_from<S: BlobSource>(
         Ok::<_, ImportError>(partial)
     });
     let reading = async move {
-        let mut left = left;
-        while left > 0 {
+        let mut remaining = remaining;
+        while remaining > 0 {
             let chunk = next(&mut reader).await?;
             let chunk = chunk.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
             // Stop at the announced size, because an endless blob would fill the disk.
-            let length = chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            left -= length as u64;
+            let length = chunk.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
+            remaining -= length as u64;
             meter.add(length as u64);
             if chunks.send(chunk.slice(..length)).await.is_err() {
                 break;
@@ -156,8 +158,8 @@ async fn continue_from<S: BlobSource>(
         Ok(())
     };
     // The reader owns the sender, so the writer stops when the reader does.
-    let (written, read) = tokio::join!(writing, reading);
-    let partial = written?;
+    let (write_result, read) = tokio::join!(writing, reading);
+    let partial = write_result?;
     read.map_err(broke)?;
     Ok(partial)
 }
@@ -165,10 +167,10 @@ async fn continue_from<S: BlobSource>(
 /// Reads a small blob into memory, but no more than its announced size.
 pub(super) async fn read<S: BlobSource>(
     blob: &Blob,
-    what: &str,
+    description: &str,
     source: &S,
 ) -> Result<Vec<u8>, ImportError> {
-    let broke = |source| ImportError::Transfer { what: what.to_owned(), source };
+    let broke = |source| ImportError::Transfer { what: description.to_owned(), source };
     let reader = source.open(&blob.digest, 0).await.map_err(broke)?;
     let mut reader = reader.take(blob.size);
     let mut bytes = Vec::new();

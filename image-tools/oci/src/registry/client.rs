@@ -126,8 +126,8 @@ fn token_url(headers: &HeaderMap) -> Option<Url> {
         .flat_map(|value| http_auth::ChallengeParser::new(value).map_while(Result::ok))
         .find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
     let parameter = |name: &str| {
-        let found = challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.to_unescaped())
+        let entry = challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        entry.map(|(_, value)| value.to_unescaped())
     };
     let mut url = Url::parse(&parameter("realm")?).ok()?;
     if let Some(service) = parameter("service") {

@@ -92,19 +92,19 @@ impl Registry {
         // up too.
         pull.session.idle().await;
         let broke_off = result.as_ref().is_err_and(PullError::is_transient);
-        let over: Vec<AsyncSession> = {
+        let expired: Vec<AsyncSession> = {
             let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
             let old =
                 |(since, _): &mut (Instant, AsyncSession)| since.elapsed() >= UNFINISHED_RETENTION;
-            let mut over: Vec<AsyncSession> =
+            let mut expired: Vec<AsyncSession> =
                 unfinished.extract_if(.., old).map(|(_, bench)| bench).collect();
             match broke_off {
                 true => unfinished.push((Instant::now(), pull.session)),
-                false => over.push(pull.session),
+                false => expired.push(pull.session),
             }
-            over
+            expired
         };
-        for bench in over {
+        for bench in expired {
             bench.close().await?;
         }
         result
@@ -262,9 +262,11 @@ impl Pull {
             if let Some(expected) = expected
                 && *expected != digest
             {
-                let what = format!("manifest of {}", self.name);
+                let description = format!("manifest of {}", self.name);
                 let (expected, actual) = (expected.clone(), digest);
-                return Err(StoreError::DigestMismatch { what, expected, actual }.into());
+                return Err(
+                    StoreError::DigestMismatch { what: description, expected, actual }.into()
+                );
             }
             let document = Document::parse(&bytes, "manifest").map_err(in_document)?;
             documents.push(bytes);
@@ -273,19 +275,23 @@ impl Pull {
                     return Ok(Resolved { manifest, digest, index_digest, documents });
                 }
                 Document::Index(entries) => {
-                    let chosen = model::choose(&entries, host).map_err(in_document)?.clone();
+                    let selected = model::choose(&entries, host).map_err(in_document)?.clone();
                     index_digest.get_or_insert(digest);
-                    version = chosen.digest.to_string();
-                    promised = Some(chosen);
+                    version = selected.digest.to_string();
+                    promised = Some(selected);
                 }
             }
         }
         Err(in_document(DocumentError::TooDeep))
     }
 
-    async fn blob(&self, descriptor: &Descriptor, what: &str) -> Result<Staged, PullError> {
-        fetch_blob(self, descriptor, &format!("{what} {} of {}", descriptor.digest, self.name))
-            .await
+    async fn blob(&self, descriptor: &Descriptor, description: &str) -> Result<Staged, PullError> {
+        fetch_blob(
+            self,
+            descriptor,
+            &format!("{description} {} of {}", descriptor.digest, self.name),
+        )
+        .await
     }
 
     async fn read_config(&self, staged: &Staged) -> Result<ConfigFile, PullError> {

@@ -127,7 +127,10 @@ impl FakeRegistry {
 
     fn failure(&self, key: &str) -> Option<Failure> {
         let mut failures = self.failures.lock().unwrap();
-        failures.get_mut(key).filter(|left| !left.is_empty()).map(|left| left.remove(0))
+        failures
+            .get_mut(key)
+            .filter(|remaining| !remaining.is_empty())
+            .map(|remaining| remaining.remove(0))
     }
 
     fn content(&self, key: &str, range: &str) -> Response<Body> {
@@ -195,17 +198,17 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
 
 /// The members of a layout as a registry serves them; `tags` maps tags to digests of manifests.
 fn serve(members: &Members, tags: &[(&str, &str)]) -> Members {
-    let mut served = Members::new();
+    let mut routes = Members::new();
     for (path, data) in members {
         let Some(hex) = path.strip_prefix("blobs/sha256/") else { continue };
-        served.insert(format!("library/app/blobs/sha256:{hex}"), data.clone());
-        served.insert(format!("library/app/manifests/sha256:{hex}"), data.clone());
+        routes.insert(format!("library/app/blobs/sha256:{hex}"), data.clone());
+        routes.insert(format!("library/app/manifests/sha256:{hex}"), data.clone());
     }
     for (tag, digest) in tags {
-        let data = served[&format!("library/app/manifests/{digest}")].clone();
-        served.insert(format!("library/app/manifests/{tag}"), data);
+        let data = routes[&format!("library/app/manifests/{digest}")].clone();
+        routes.insert(format!("library/app/manifests/{tag}"), data);
     }
-    served
+    routes
 }
 
 /// Returns the sample image as `app:latest`, its manifest digest and the path of its lower layer.
@@ -293,8 +296,8 @@ async fn pulls_with_every_access_and_packing() {
         let dirs = fixture.store.layer_dirs(&image);
         assert_eq!(std::fs::read(dirs[0].join("new")).unwrap(), b"new");
         assert_eq!(std::fs::read(dirs[1].join("etc/kept")).unwrap(), b"kept");
-        let left = listing(fixture.store.root());
-        assert!(!left.iter().any(|line| line.contains("pending")), "{left:?}");
+        let remaining = listing(fixture.store.root());
+        assert!(!remaining.iter().any(|line| line.contains("pending")), "{remaining:?}");
         assert_eq!(std::fs::read_dir(fixture.store.root().join("tmp")).unwrap().count(), 0);
         // A second pull only compares the digest.
         let downloads = fake.count("GET /v2/");
@@ -378,9 +381,9 @@ async fn the_right_platform_is_chosen() {
         let text = text.to_string();
         descriptor(&mut members, OCI_INDEX, text.as_bytes())["digest"].as_str().unwrap().to_owned()
     };
-    let (all, none) = (index(&entries), index(&entries[..2]));
-    let served = serve(&members, &[("latest", &all), ("none", &none)]);
-    let fake = FakeRegistry::start(Access::Anonymous, &served, &[]).await;
+    let (all, foreign_only) = (index(&entries), index(&entries[..2]));
+    let routes = serve(&members, &[("latest", &all), ("none", &foreign_only)]);
+    let fake = FakeRegistry::start(Access::Anonymous, &routes, &[]).await;
     let fixture = Fixture::new();
     let image = fixture.pull(&fake, false, "").await.unwrap();
     assert_eq!(image.digest.to_string(), entries[2]["digest"]);
@@ -401,19 +404,23 @@ async fn corrupt_content_is_refused() {
     let config = format!("library/app/blobs/{}", Digest::of(&TestImage::sample().config));
     let by_digest = format!("@{digest}");
     let manifest = format!("library/app/manifests/{digest}");
-    let with = |path: &str, change: fn(&mut Vec<u8>)| {
+    let corrupted = |path: &str, change: fn(&mut Vec<u8>)| {
         let mut members = members.clone();
         change(members.get_mut(path).unwrap());
         members
     };
     let cases = [
-        (with(&layer, |data| data[30] ^= 1), "", ", expected "),
-        (with(&layer, |data| data.push(0)), "", ", expected "),
-        (with(&layer, |data| data.truncate(40)), "", ", expected "),
-        (with(&config, |data| *data = b"{}".to_vec()), "", ", expected "),
-        (with(&manifest, |data| data.push(b' ')), by_digest.as_str(), "igest"),
-        (with("library/app/manifests/latest", |data| data.truncate(9)), "", "as JSON"),
-        (with("library/app/manifests/latest", |data| *data = b"{}".to_vec()), "", "schema version"),
+        (corrupted(&layer, |data| data[30] ^= 1), "", ", expected "),
+        (corrupted(&layer, |data| data.push(0)), "", ", expected "),
+        (corrupted(&layer, |data| data.truncate(40)), "", ", expected "),
+        (corrupted(&config, |data| *data = b"{}".to_vec()), "", ", expected "),
+        (corrupted(&manifest, |data| data.push(b' ')), by_digest.as_str(), "igest"),
+        (corrupted("library/app/manifests/latest", |data| data.truncate(9)), "", "as JSON"),
+        (
+            corrupted("library/app/manifests/latest", |data| *data = b"{}".to_vec()),
+            "",
+            "schema version",
+        ),
     ];
     for (number, (members, version, part)) in cases.into_iter().enumerate() {
         let fake = FakeRegistry::start(Access::Anonymous, &members, &[]).await;

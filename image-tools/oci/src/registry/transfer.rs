@@ -78,14 +78,14 @@ fn announced_digest(response: &Response) -> Option<Digest> {
 /// Returns `None` if the registry does not report the digest.
 pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Digest>, PullError> {
     // The caller has a cached image to fall back to, so it does not wait for a rate limit.
-    let mut tries =
+    let mut retries =
         Retries { retry_after_max: Duration::ZERO, ..Retries::new(DOCUMENT_RETRY_DELAYS_MS) };
     loop {
         match request_manifest(pull, Method::HEAD, version).await {
             Ok(response) => return Ok(announced_digest(&response)),
             // Let the subsequent GET report the error, because its body explains the rejection.
             Err(error) if !error.is_transient() => return Ok(None),
-            Err(error) => tries.wait_or_fail(error).await?,
+            Err(error) => retries.wait_or_fail(error).await?,
         }
     }
 }
@@ -94,24 +94,24 @@ pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Dig
 pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>, PullError> {
     let fetch = async || {
         let response = request_manifest(pull, Method::GET, version).await?;
-        let announced = announced_digest(&response);
+        let expected_digest = announced_digest(&response);
         let body = read_body(response, DOCUMENT_BYTES_MAX).await;
         let body = body.map_err(|error| PullError::transport(error, &pull.name))?;
         let reference = pull.name.to_string();
         if body.len() as u64 > DOCUMENT_BYTES_MAX {
             return Err(PullError::TooLarge { what: "the manifest", reference });
         }
-        if announced.is_some_and(|digest| digest != Digest::of(&body)) {
+        if expected_digest.is_some_and(|digest| digest != Digest::of(&body)) {
             let registry = pull.name.registry().into();
             return Err(PullError::ManifestDigest { reference, registry });
         }
         Ok(body)
     };
-    let mut tries = Retries::new(DOCUMENT_RETRY_DELAYS_MS);
+    let mut retries = Retries::new(DOCUMENT_RETRY_DELAYS_MS);
     loop {
         match fetch().await {
             Ok(body) => return Ok(body),
-            Err(error) => tries.wait_or_fail(error).await?,
+            Err(error) => retries.wait_or_fail(error).await?,
         }
     }
 }
@@ -120,9 +120,9 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
 pub(super) async fn fetch_blob(
     pull: &Pull,
     descriptor: &Descriptor,
-    what: &str,
+    description: &str,
 ) -> Result<Staged, PullError> {
-    let mut tries = Retries::new(BLOB_RETRY_DELAYS_MS);
+    let mut retries = Retries::new(BLOB_RETRY_DELAYS_MS);
     let mut writer = new_writer(pull).await?;
     let staged = loop {
         let response = match open(pull, descriptor, writer.size()).await {
@@ -134,18 +134,19 @@ pub(super) async fn fetch_blob(
                 response
             }
             Err(error) => {
-                tries.wait_or_fail(error).await?;
+                retries.wait_or_fail(error).await?;
                 continue;
             }
         };
-        let (written, result) = copy(pull, writer, response, descriptor.size, what).await?;
-        writer = written;
+        let (returned_writer, result) =
+            copy(pull, writer, response, descriptor.size, description).await?;
+        writer = returned_writer;
         match result {
             Ok(()) => break writer.finish(),
-            Err(error) => tries.wait_or_fail(error).await?,
+            Err(error) => retries.wait_or_fail(error).await?,
         }
     };
-    staged.check(what, &descriptor.digest, Some(descriptor.size))?;
+    staged.check(description, &descriptor.digest, Some(descriptor.size))?;
     Ok(staged)
 }
 
@@ -168,7 +169,7 @@ async fn copy(
     mut writer: BlobWriter,
     mut response: Response,
     size: u64,
-    what: &str,
+    description: &str,
 ) -> Result<(BlobWriter, Result<(), PullError>), PullError> {
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let mut bytes = writer.size();
@@ -179,13 +180,15 @@ async fn copy(
         Ok(writer)
     });
     let reading = async move {
-        let interrupted = |error| PullError::Transfer { what: what.into(), why: root_cause(error) };
+        let interrupted =
+            |error| PullError::Transfer { what: description.into(), why: root_cause(error) };
         while let Some(chunk) = response.chunk().await.map_err(interrupted)? {
             bytes += chunk.len() as u64;
             if bytes > size {
                 // Stop at the announced size, because an endless body would fill the disk.
-                let what = what.to_owned();
-                let error = StoreError::SizeMismatch { what, expected: size, actual: bytes };
+                let description = description.to_owned();
+                let error =
+                    StoreError::SizeMismatch { what: description, expected: size, actual: bytes };
                 return Err(error.into());
             }
             if chunks.send(chunk).await.is_err() {
@@ -195,6 +198,6 @@ async fn copy(
         Ok(())
     };
     // The reader owns the sender, so the writer stops when the reader does.
-    let (written, read) = tokio::join!(writing, reading);
-    Ok((written?, read))
+    let (write_result, read_result) = tokio::join!(writing, reading);
+    Ok((write_result?, read_result))
 }

@@ -39,12 +39,12 @@ impl AsyncSession {
         T: Send + 'static,
         E: From<Stopped> + Send + 'static,
     {
-        let busy = Arc::clone(&self.busy).read_owned().await;
+        let guard = Arc::clone(&self.busy).read_owned().await;
         let session = Arc::clone(&self.session);
         blocking(move || {
             let result = work(&session);
             drop(session);
-            drop(busy);
+            drop(guard);
             result
         })
         .await

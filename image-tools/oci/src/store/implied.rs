@@ -62,13 +62,13 @@ impl Store {
             .collect();
         let all: BTreeSet<&PathBuf> = layers.iter().flat_map(|(_, implied)| implied).collect();
         let owner = |path: &Path| {
-            let mut has =
+            let mut containing =
                 layers.iter().filter(|(dir, _)| dir.join(path).symlink_metadata().is_ok());
-            let (_, implied) = has.next()?;
+            let (_, implied) = containing.next()?;
             if !implied.contains(path) {
                 return None;
             }
-            let (dir, _) = has.find(|(_, implied)| !implied.contains(path))?;
+            let (dir, _) = containing.find(|(_, implied)| !implied.contains(path))?;
             let metadata =
                 dir.join(path).symlink_metadata().ok().filter(std::fs::Metadata::is_dir)?;
             let (mode, uid, gid) = (metadata.mode() & 0o7777, metadata.uid(), metadata.gid());

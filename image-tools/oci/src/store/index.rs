@@ -101,9 +101,10 @@ impl Index {
     pub(super) fn by_digest(&self, reference: &ImageReference) -> Option<&Image> {
         let digest = reference.digest()?;
         self.images.values().find(|image| {
-            let same = image.digest == *digest || image.index_digest.as_ref() == Some(digest);
+            let same_digest =
+                image.digest == *digest || image.index_digest.as_ref() == Some(digest);
             let other = image.reference.parse::<ImageReference>();
-            same && other.is_ok_and(|other| other.same_repository(reference))
+            same_digest && other.is_ok_and(|other| other.same_repository(reference))
         })
     }
 

@@ -7,7 +7,7 @@
 use super::{Image, Object, Store, StoreError, failed};
 use crate::digest::Digest;
 use crate::rootdir::{self, RootDir};
-use crate::unpack::LinkBelow;
+use crate::unpack::LowerLayerLink;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -38,7 +38,7 @@ impl Store {
     pub(super) fn save_links(
         &self,
         diff_id: &Digest,
-        links: &[LinkBelow],
+        links: &[LowerLayerLink],
     ) -> Result<(), StoreError> {
         if links.is_empty() {
             return Ok(());
@@ -59,7 +59,7 @@ impl Store {
                 Err(error) => return Err(failed("failed to read", &path)(error)),
             };
             let dir = self.path(&Object::Layer(layer.diff_id.clone()));
-            let below: Vec<PathBuf> = image.layers[..above]
+            let lower_layers: Vec<PathBuf> = image.layers[..above]
                 .iter()
                 .rev()
                 .map(|layer| self.path(&Object::Layer(layer.diff_id.clone())))
@@ -67,7 +67,7 @@ impl Store {
             let names: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
             for link in names.chunks_exact(2) {
                 let (path, target) = (link[0], link[1]);
-                create_link(&dir, path, &below, target)?;
+                create_link(&dir, path, &lower_layers, target)?;
             }
         }
         Ok(())
@@ -77,7 +77,7 @@ impl Store {
 fn create_link(
     layer: &Path,
     path: &[u8],
-    below: &[PathBuf],
+    lower_layers: &[PathBuf],
     target: &[u8],
 ) -> Result<(), StoreError> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
@@ -90,7 +90,9 @@ fn create_link(
         .map_err(linking())?;
     let found = match in_layer {
         Lookup::File(parent, name) => Some((parent, name)),
-        Lookup::Hidden | Lookup::Transparent => find(below, &target_path).map_err(linking())?,
+        Lookup::Hidden | Lookup::Transparent => {
+            find(lower_layers, &target_path).map_err(linking())?
+        }
     };
     let (from, file) =
         found.ok_or_else(|| StoreError::LinkTarget { path: text(path), target: text(target) })?;

@@ -285,7 +285,7 @@ impl Store {
         // Only the rename must happen under the lock; removing a directory tree takes longer.
         let session = self.next_session.fetch_add(1, Ordering::Relaxed);
         let grave = self.root.join("tmp").join(format!("{session}-removed"));
-        let moved = std::fs::rename(self.path(object), &grave);
+        let renamed = std::fs::rename(self.path(object), &grave);
         let unmarked = std::fs::remove_file(&marker);
         self.remove_layer_metadata(object);
         drop(state);
@@ -293,7 +293,7 @@ impl Store {
             Object::Blob(_) => std::fs::remove_file(&grave),
             Object::Layer(_) => std::fs::remove_dir_all(&grave),
         };
-        if let Err(error) = moved.and(unmarked).and(removed) {
+        if let Err(error) = renamed.and(unmarked).and(removed) {
             let path = self.path(object);
             tracing::warn!(path = %path.display(), %error, "failed to remove unused content; it remains until restart");
         }

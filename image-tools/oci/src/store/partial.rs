@@ -120,13 +120,13 @@ impl Store {
             if self.is_claimed(&path) {
                 continue;
             }
-            let written = path.symlink_metadata().and_then(|m| m.modified()).unwrap_or(now);
-            let age = now.duration_since(written).unwrap_or_default();
-            if age > STALE_AFTER { remove_any(&path)? } else { retained.push((written, path)) }
+            let modified = path.symlink_metadata().and_then(|m| m.modified()).unwrap_or(now);
+            let age = now.duration_since(modified).unwrap_or_default();
+            if age > STALE_AFTER { remove_any(&path)? } else { retained.push((modified, path)) }
         }
         retained.sort();
-        let over = retained.len().saturating_sub(PARTIALS_MAX);
-        retained[..over].iter().try_for_each(|(_, path)| remove_any(path))
+        let excess = retained.len().saturating_sub(PARTIALS_MAX);
+        retained[..excess].iter().try_for_each(|(_, path)| remove_any(path))
     }
 
     fn is_claimed(&self, path: &Path) -> bool {
@@ -188,8 +188,8 @@ mod tests {
         make(1001, STALE_AFTER + Duration::from_secs(9));
         store.claim(&Object::Blob(Digest::of(b"1001")));
         store.sweep_partials().unwrap();
-        let left = |n| path(n).exists();
-        assert_eq!((left(0), left(1), left(2), left(3)), (false, false, false, true));
-        assert_eq!((left(1000), left(1001)), (false, true));
+        let exists = |n| path(n).exists();
+        assert_eq!((exists(0), exists(1), exists(2), exists(3)), (false, false, false, true));
+        assert_eq!((exists(1000), exists(1001)), (false, true));
     }
 }

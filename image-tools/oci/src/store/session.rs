@@ -120,8 +120,12 @@ impl Session {
         self.drain(&mut hashing, diff_id)?;
         let (actual, _) = hashing.finish();
         if actual != *diff_id {
-            let what = "unpacked layer".to_owned();
-            return Err(StoreError::DigestMismatch { what, expected: diff_id.clone(), actual });
+            let description = "unpacked layer".to_owned();
+            return Err(StoreError::DigestMismatch {
+                what: description,
+                expected: diff_id.clone(),
+                actual,
+            });
         }
         self.store.save_implied(diff_id, &unpacked.implied)?;
         self.store.save_links(diff_id, &unpacked.links_below)?;
@@ -210,19 +214,23 @@ impl Staged {
     /// Returns an error if the content does not match the expected digest and size.
     pub(crate) fn check(
         &self,
-        what: &str,
+        description: &str,
         digest: &Digest,
         size: Option<u64>,
     ) -> Result<(), StoreError> {
-        let what = what.to_owned();
+        let description = description.to_owned();
         if let Some(expected) = size
             && expected != self.size
         {
-            return Err(StoreError::SizeMismatch { what, expected, actual: self.size });
+            return Err(StoreError::SizeMismatch {
+                what: description,
+                expected,
+                actual: self.size,
+            });
         }
         if self.digest != *digest {
             let (expected, actual) = (digest.clone(), self.digest.clone());
-            return Err(StoreError::DigestMismatch { what, expected, actual });
+            return Err(StoreError::DigestMismatch { what: description, expected, actual });
         }
         Ok(())
     }
@@ -232,11 +240,11 @@ impl Staged {
 /// because the result is only for display.
 fn tree_bytes(dir: &Path) -> u64 {
     let mut bytes = 0;
-    let mut left = vec![dir.to_owned()];
-    while let Some(dir) = left.pop() {
+    let mut pending = vec![dir.to_owned()];
+    while let Some(dir) = pending.pop() {
         for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
             match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => left.push(entry.path()),
+                Ok(metadata) if metadata.is_dir() => pending.push(entry.path()),
                 Ok(metadata) if metadata.is_file() => bytes += metadata.len(),
                 _ => {}
             }

@@ -66,8 +66,8 @@ fn opening_removes_what_a_crash_left() {
     std::fs::write(at("blobs/sha256").join(&stray), "stray").unwrap();
     std::fs::write(at("blobs/sha256").join(format!("{stray}.pending")), "").unwrap();
     // Power failed after the marker was written and before the rename.
-    let never = Digest::of(b"never").hex().to_owned();
-    std::fs::write(at("layers").join(format!("{never}.pending")), "").unwrap();
+    let unreferenced = Digest::of(b"never").hex().to_owned();
+    std::fs::write(at("layers").join(format!("{unreferenced}.pending")), "").unwrap();
     let layer_hex = image.layers[0].diff_id.hex();
     std::fs::write(at("layers").join(format!("{layer_hex}.pending")), "").unwrap();
 
@@ -119,7 +119,7 @@ fn concurrent_loads_share_layers_and_failures_take_none_away() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     // Eight images with the same layers; in every second one the upper layer is broken.
-    let loads: Vec<_> = (0..8)
+    let threads: Vec<_> = (0..8)
         .map(|number| {
             let mut image = TestImage::sample();
             image.layers[0] = Tar::new().file("shared", vec![9; 500_000]).done();
@@ -134,15 +134,15 @@ fn concurrent_loads_share_layers_and_failures_take_none_away() {
             })
         })
         .collect();
-    let results: Vec<bool> = loads.into_iter().map(|load| load.join().unwrap()).collect();
+    let results: Vec<bool> = threads.into_iter().map(|load| load.join().unwrap()).collect();
     assert_eq!(results, [true, false, true, false, true, false, true, false]);
     assert_eq!(store.images().len(), 4);
     for image in store.images() {
         assert!(store.find(&image.reference.parse().unwrap()).is_some());
         assert!(store.layer_dirs(&image)[1].join("shared").exists());
     }
-    let left = listing(dir.path());
-    assert!(!left.iter().any(|line| line.contains("pending")), "{left:?}");
+    let remaining = listing(dir.path());
+    assert!(!remaining.iter().any(|line| line.contains("pending")), "{remaining:?}");
     assert_eq!(std::fs::read_dir(dir.path().join("layers")).unwrap().count(), 2);
     assert_eq!(std::fs::read_dir(dir.path().join("tmp")).unwrap().count(), 0);
 }

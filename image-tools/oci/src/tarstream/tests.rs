@@ -8,13 +8,13 @@ use crate::testing::{Tar, header};
 /// All entries with their content.
 fn read(archive: &[u8]) -> Result<Vec<(Entry, Vec<u8>)>, TarError> {
     let mut stream = TarStream::new(archive);
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     while let Some(entry) = stream.next_entry()? {
         let mut content = Vec::new();
         stream.read_to_end(&mut content).map_err(|e| TarError::reading(&entry.name(), e))?;
-        found.push((entry, content));
+        entries.push((entry, content));
     }
-    Ok(found)
+    Ok(entries)
 }
 
 #[test]
@@ -27,8 +27,8 @@ fn reads_all_kinds() {
         .add(EntryType::Fifo, "p", "", 0o600, b"")
         .add(EntryType::Char, "c", "", 0o600, b"")
         .done();
-    let found = read(&archive).unwrap();
-    let kinds: Vec<_> = found.iter().map(|(entry, _)| (entry.name(), entry.kind)).collect();
+    let entries = read(&archive).unwrap();
+    let kinds: Vec<_> = entries.iter().map(|(entry, _)| (entry.name(), entry.kind)).collect();
     let expected = [
         ("d/", EntryKind::Directory),
         ("d/f", EntryKind::File),
@@ -38,18 +38,18 @@ fn reads_all_kinds() {
         ("c", EntryKind::Char),
     ];
     assert_eq!(kinds, expected.map(|(name, kind)| (name.to_owned(), kind)));
-    assert_eq!(found[1].1, vec![b'x'; 700]);
-    assert_eq!(found[2].0.link, b"../../target");
-    assert_eq!(found[1].0.mtime, (1_000_000_000, 0));
+    assert_eq!(entries[1].1, vec![b'x'; 700]);
+    assert_eq!(entries[2].0.link, b"../../target");
+    assert_eq!(entries[1].0.mtime, (1_000_000_000, 0));
 }
 
 #[test]
 fn long_names_and_attributes_are_preserved() {
-    let long = format!("{}/x", "directory/".repeat(40));
+    let long_name = format!("{}/x", "directory/".repeat(40));
     let capability = b"\x01\0\0\x02\n\0=\0binary\n";
     let archive = Tar::new()
         .pax(&[
-            ("path", long.as_bytes()),
+            ("path", long_name.as_bytes()),
             ("mtime", b"1234.5"),
             ("uid", b"70000"),
             ("SCHILY.xattr.security.capability", capability),
@@ -57,19 +57,19 @@ fn long_names_and_attributes_are_preserved() {
         .file("short", "data")
         .file("next", "")
         .done();
-    let found = read(&archive).unwrap();
-    assert_eq!(found[0].0.name(), long);
-    assert_eq!(found[0].0.mtime, (1234, 500_000_000));
-    assert_eq!(found[0].0.uid, 70_000);
-    assert_eq!(found[0].0.xattrs, [(b"security.capability".to_vec(), capability.to_vec())]);
-    assert_eq!((found[1].0.name().as_str(), found[1].0.xattrs.len()), ("next", 0));
+    let entries = read(&archive).unwrap();
+    assert_eq!(entries[0].0.name(), long_name);
+    assert_eq!(entries[0].0.mtime, (1234, 500_000_000));
+    assert_eq!(entries[0].0.uid, 70_000);
+    assert_eq!(entries[0].0.xattrs, [(b"security.capability".to_vec(), capability.to_vec())]);
+    assert_eq!((entries[1].0.name().as_str(), entries[1].0.xattrs.len()), ("next", 0));
 
     let mut builder = tar::Builder::new(Vec::new());
     let mut gnu = tar::Header::new_gnu();
     gnu.set_size(0);
-    builder.append_data(&mut gnu, &long, &b""[..]).unwrap();
-    let found = read(&builder.into_inner().unwrap()).unwrap();
-    assert_eq!(found[0].0.name(), long);
+    builder.append_data(&mut gnu, &long_name, &b""[..]).unwrap();
+    let entries = read(&builder.into_inner().unwrap()).unwrap();
+    assert_eq!(entries[0].0.name(), long_name);
 }
 
 #[test]
@@ -92,9 +92,9 @@ fn parses_times() {
 fn every_truncation_is_noticed() {
     let archive = Tar::new().file("a", vec![1; 600]).dir("b").done();
     let end = archive.len() - 1024;
-    for cut in 0..end {
-        let error = read(&archive[..cut]).unwrap_err();
-        assert!(matches!(error, TarError::Truncated { .. }), "cut at {cut}: {error}");
+    for length in 0..end {
+        let error = read(&archive[..length]).unwrap_err();
+        assert!(matches!(error, TarError::Truncated { .. }), "cut at {length}: {error}");
     }
     assert_eq!(read(&archive[..end + 512]).unwrap().len(), 2);
 }
@@ -124,9 +124,9 @@ fn a_verified_archive_needs_no_end_marker() {
         (1600, None),
         (2048, Some(2)),
     ];
-    for (cut, expected) in cases {
-        let found = names(&archive[..cut]).map(|names| names.len()).ok();
-        assert_eq!(found, expected, "cut at {cut}");
+    for (length, expected) in cases {
+        let count = names(&archive[..length]).map(|names| names.len()).ok();
+        assert_eq!(count, expected, "cut at {length}");
     }
 }
 

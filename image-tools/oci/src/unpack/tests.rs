@@ -98,7 +98,7 @@ fn nothing_leaves_the_root() {
         return;
     }
     let long_up = "../".repeat(30);
-    let outside = |path: &str| format!("{long_up}{path}");
+    let outside_path = |path: &str| format!("{long_up}{path}");
     // Each is refused, or is written below the root.
     let cases: Vec<(&str, Tar, Option<&str>)> = vec![
         ("dot-dot", Tar::new().file("../x", "evil"), Some("escapes the root")),
@@ -135,10 +135,10 @@ fn nothing_leaves_the_root() {
         ("below a file", Tar::new().file("a", "").file("a/b", ""), Some("parent of")),
     ];
     for (name, tar, rejected) in cases {
-        let around = tempfile::tempdir().unwrap();
-        let root = around.path().join("root");
+        let parent_dir = tempfile::tempdir().unwrap();
+        let root = parent_dir.path().join("root");
         std::fs::create_dir(&root).unwrap();
-        std::fs::write(around.path().join("x"), "untouched").unwrap();
+        std::fs::write(parent_dir.path().join("x"), "untouched").unwrap();
         let result = unpack(&tar.done(), &root);
         match (&result, rejected) {
             (Err(error), Some(part)) => {
@@ -147,12 +147,12 @@ fn nothing_leaves_the_root() {
             (Ok(_), None) => assert!(root.join("x").symlink_metadata().is_ok(), "{name}: no x"),
             _ => panic!("{name}: {result:?}"),
         }
-        let left = std::fs::read_to_string(around.path().join("x")).unwrap();
-        assert_eq!(left, "untouched", "{name}");
-        assert_eq!(std::fs::read_dir(around.path()).unwrap().count(), 2, "{name}");
+        let content = std::fs::read_to_string(parent_dir.path().join("x")).unwrap();
+        assert_eq!(content, "untouched", "{name}");
+        assert_eq!(std::fs::read_dir(parent_dir.path()).unwrap().count(), 2, "{name}");
         assert!(!Path::new("/x").exists(), "{name}");
     }
-    assert!(!Path::new(&outside("x")).exists());
+    assert!(!Path::new(&outside_path("x")).exists());
 }
 
 #[test]
@@ -168,10 +168,11 @@ fn hard_links_to_what_a_layer_lacks_are_told_and_reach_nothing_outside() {
         .hardlink("replaced", "lower")
         .file("replaced", "by this")
         .done();
-    let below = unpack(&archive, dir.path()).unwrap().links_below;
-    let below: Vec<_> = below.iter().map(|l| (l.path.to_str(), l.target.to_str())).collect();
+    let lower_links = unpack(&archive, dir.path()).unwrap().links_below;
+    let lower_links: Vec<_> =
+        lower_links.iter().map(|l| (l.path.to_str(), l.target.to_str())).collect();
     assert_eq!(
-        below,
+        lower_links,
         [(Some("absolute"), Some("etc/passwd")), (Some("d/through"), Some("l/passwd"))]
     );
     assert!(!dir.path().join("absolute").exists());
@@ -219,9 +220,9 @@ fn whiteouts_speak_of_lower_layers_only() {
     assert_eq!(std::fs::read(at("stays")).unwrap(), b"here");
     assert_eq!(std::fs::read(at("again")).unwrap(), b"file");
     assert!(opaque(&at("before")) && opaque(&at("after")) && opaque(&at("o")));
-    let hidden = |name: &std::ffi::OsStr| name.to_string_lossy().starts_with(".wh.");
+    let is_whiteout_name = |name: &std::ffi::OsStr| name.to_string_lossy().starts_with(".wh.");
     let names = std::fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name());
-    assert!(!names.into_iter().any(|name| hidden(&name)));
+    assert!(!names.into_iter().any(|name| is_whiteout_name(&name)));
 }
 
 #[test]
@@ -289,8 +290,8 @@ fn bombs_and_full_disks_are_named() {
     }
     let dir = tempfile::tempdir().unwrap();
     let archive = Tar::new().file("zeros", vec![0; 100_000]).done();
-    let small = Budget::new(50_000, Path::new("/"));
-    let result = unpack_layer(&mut TarStream::new(&archive[..]), dir.path(), &small);
+    let budget = Budget::new(50_000, Path::new("/"));
+    let result = unpack_layer(&mut TarStream::new(&archive[..]), dir.path(), &budget);
     assert!(matches!(result, Err(UnpackError::Budget(_))), "{result:?}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 

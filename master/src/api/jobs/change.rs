@@ -66,13 +66,14 @@ pub(super) async fn put(call: &RequestContext, body: &Value) -> Result<(), ApiEr
     };
     let store = &call.shared.api.store;
     let find_job = |name: &JobName| store.read(|state| state.jobs.get(name).cloned());
-    let read = job(&call.definition(body.clone()), dialect, store.date(), find_job);
-    let JobRequest { job, next, left, counts } =
-        read.map_err(|details| ApiError::NotValid { details })?;
+    let parsed = job(&call.definition(body.clone()), dialect, store.date(), find_job);
+    let JobRequest { job, next, left: runs_left, counts } =
+        parsed.map_err(|details| ApiError::NotValid { details })?;
     if call.query.flag("dryRun", false) {
         return Ok(());
     }
-    change::commit(call, Command::PutJob { job: Box::new(job), next, left, counts }).await?;
+    change::commit(call, Command::PutJob { job: Box::new(job), next, left: runs_left, counts })
+        .await?;
     Ok(())
 }
 

@@ -46,23 +46,23 @@ pub(in crate::api) fn search(call: &RequestContext) -> Reply {
     let part =
         |key: &str| call.query.get(key).map(str::to_lowercase).filter(|text| !text.is_empty());
     let (name, command, any) = (part("name"), part("command"), part("any"));
-    let has = |text: &str, part: &Option<String>| {
+    let contains = |text: &str, part: &Option<String>| {
         part.as_ref().is_none_or(|part| text.to_lowercase().contains(part))
     };
-    let fits = |record: &&Arc<JobRecord>| {
+    let is_match = |record: &&Arc<JobRecord>| {
         let job = &record.job;
-        has(job.name.as_str(), &name)
-            && has(&job.command, &command)
-            && (has(job.name.as_str(), &any) || has(&job.command, &any))
+        contains(job.name.as_str(), &name)
+            && contains(&job.command, &command)
+            && (contains(job.name.as_str(), &any) || contains(&job.command, &any))
     };
-    let number = |key: &str, usual: usize| call.query.number(key).unwrap_or(usual);
+    let number = |key: &str, default: usize| call.query.number(key).unwrap_or(default);
     let all = all(call);
-    let found = all
+    let matching = all
         .iter()
-        .filter(fits)
+        .filter(is_match)
         .skip(number("offset", 0))
         .take(number("limit", DEFAULT_SEARCH_LIMIT));
-    let jobs: Vec<JobView> = found.map(|record| JobView::of(record)).collect();
+    let jobs: Vec<JobView> = matching.map(|record| JobView::of(record)).collect();
     reply::json(StatusCode::OK, &jobs)
 }
 

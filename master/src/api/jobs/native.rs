@@ -107,7 +107,7 @@ fn command(app: &App) -> String {
     }
 }
 
-fn active(instance: &Instance, waits: impl Fn() -> String) -> Option<RunView> {
+fn active(instance: &Instance, pending_reason: impl Fn() -> String) -> Option<RunView> {
     let Owner::Job(run) = &instance.owner else { return None };
     let task = instance.task.as_ref();
     let started = run.started.or(task.and_then(|task| task.started_at));
@@ -122,7 +122,7 @@ fn active(instance: &Instance, waits: impl Fn() -> String) -> Option<RunView> {
         tries: instance.incarnation - u32::from(task.is_none()),
         exit_code: None,
         reason: None,
-        message: task.map_or_else(waits, |task| task.message.clone()),
+        message: task.map_or_else(pending_reason, |task| task.message.clone()),
         task: task.map(|task| &task.id).or(failed.map(|one| &one.task_id)).map(|id| id.0.clone()),
         host: task.map(|task| &task.host).or(failed.map(|one| &one.host)).cloned(),
     })
@@ -183,8 +183,8 @@ pub(in crate::api) async fn patch(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
-    let only = body.as_object().filter(|fields| fields.len() == 1);
-    let disabled = only.and_then(|fields| fields.get("disabled")?.as_bool());
+    let single_field = body.as_object().filter(|fields| fields.len() == 1);
+    let disabled = single_field.and_then(|fields| fields.get("disabled")?.as_bool());
     let disabled = disabled.ok_or_else(|| {
         ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into())
     })?;
@@ -193,9 +193,10 @@ pub(in crate::api) async fn patch(
         Trigger::Schedule(schedule) => schedule.next_after(call.api().store.date()),
         _ => None,
     };
-    let (job, left) = (Box::new(Job { disabled, ..record.job.clone() }), record.left);
-    let next = next.filter(|_| left != Some(0));
-    log::commit(call, Command::PutJob { job, next, left, counts: record.counts }).await?;
+    let (job, runs_left) = (Box::new(Job { disabled, ..record.job.clone() }), record.left);
+    let next = next.filter(|_| runs_left != Some(0));
+    log::commit(call, Command::PutJob { job, next, left: runs_left, counts: record.counts })
+        .await?;
     one(call, name)
 }
 
@@ -235,8 +236,8 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
     app.readiness_checks.clear();
     let name = JobName(one_off_name(&body));
     let job = Box::new(Job::new(name.clone(), Trigger::Single, app));
-    let (next, left, counts) = (None, None, RunCounts::default());
-    log::commit(call, Command::PutJob { job, next, left, counts }).await?;
+    let (next, runs_left, counts) = (None, None, RunCounts::default());
+    log::commit(call, Command::PutJob { job, next, left: runs_left, counts }).await?;
     let committed = log::commit(call, Command::RunJob { name: name.clone(), app: None }).await?;
     let run = added_run(&committed).ok_or(ApiError::ProposeTimeout)?;
     Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.0 }))
@@ -245,8 +246,8 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
 /// Generates a unique, recognizable name for a one-off run.
 fn one_off_name(body: &Value) -> String {
     let id = body.get("id").and_then(Value::as_str).unwrap_or_default();
-    let fits = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
-    let prefix: String = id.chars().filter(fits).take(NAME_CHARS_MAX).collect();
+    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
+    let prefix: String = id.chars().filter(is_allowed).take(NAME_CHARS_MAX).collect();
     let number = Uuid::new_v4().simple().to_string();
     let number = number.get(..8).unwrap_or_default();
     if prefix.is_empty() { format!("run-{number}") } else { format!("{prefix}-{number}") }

@@ -22,8 +22,8 @@ pub(in crate::api) async fn progress(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let field = "numAdditionalElementsProcessed";
-    let more = number(call, body, field, "must be a non-negative integer").await;
-    as_chronos(commit(call, JobName::new(name), task, more.map(RunReport::Progress)).await)
+    let increment = number(call, body, field, "must be a non-negative integer").await;
+    as_chronos(commit(call, JobName::new(name), task, increment.map(RunReport::Progress)).await)
 }
 
 /// `PUT task/{id}`.

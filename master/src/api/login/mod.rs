@@ -207,14 +207,14 @@ impl Logins {
         address: Option<IpAddr>,
         credentials: &Credentials,
     ) -> Result<Option<String>, ApiError> {
-        let Logins { passwords, throttle: tries, .. } = self;
+        let Logins { passwords, throttle, .. } = self;
         // Tokens cannot be guessed, so only passwords are rate-limited.
         let guesser = address.filter(|_| matches!(credentials, Credentials::Password { .. }));
-        let waits = || match guesser.and_then(|address| tries.retry_after(address)) {
+        let check_throttle = || match guesser.and_then(|address| throttle.retry_after(address)) {
             Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
             None => Ok(()),
         };
-        waits()?;
+        check_throttle()?;
         let _permit = match credentials {
             Credentials::Token(_) => None,
             Credentials::Password { .. } => {
@@ -225,12 +225,12 @@ impl Logins {
                 if let Some(cached) = passwords.cached_user(store, credentials) {
                     return Ok(Some(cached));
                 }
-                waits()?;
+                check_throttle()?;
                 Some(permit)
             }
         };
         let name = passwords.check(store, credentials).await;
-        guesser.into_iter().for_each(|address| tries.record(address, name.is_some()));
+        guesser.into_iter().for_each(|address| throttle.record(address, name.is_some()));
         Ok(name)
     }
 }
@@ -331,8 +331,8 @@ async fn identity(response: Reply) -> Result<Principal, ApiError> {
     }
     let success = response.status().is_success();
     let body = response.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
-    let who = serde_json::from_slice(&body).ok().filter(|_| success);
-    let WhoAmI { user, rights: permissions } = who.ok_or(ApiError::InvalidCredentials)?;
+    let parsed = serde_json::from_slice(&body).ok().filter(|_| success);
+    let WhoAmI { user, rights: permissions } = parsed.ok_or(ApiError::InvalidCredentials)?;
     Ok(match user {
         Some(name) => Principal::User(Arc::new(Login { name, permissions })),
         None => Principal::Trusted,

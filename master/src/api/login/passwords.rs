@@ -82,12 +82,13 @@ impl Passwords {
 
     /// Verifies credentials, caches them if they are valid, and returns their user.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
-        let (user, version, left) = self.find(store, credentials).await?;
+        let (user, version, remaining_ms) = self.find(store, credentials).await?;
         let mut cache = self.lock_cache();
         if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
-        let remember = left.map_or(CACHE_TTL, |left| CACHE_TTL.min(Duration::from_millis(left)));
+        let remember = remaining_ms
+            .map_or(CACHE_TTL, |remaining_ms| CACHE_TTL.min(Duration::from_millis(remaining_ms)));
         let until = Instant::now() + remember;
         cache.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
         Some(user)
@@ -131,8 +132,8 @@ impl Passwords {
         // Timing must not reveal which user names exist.
         let version = stored.as_ref().map(|(_, version)| *version);
         let (hash, password) = (stored.map(|(hash, _)| hash), password.clone());
-        let right = spawn_blocking(move || password_matches(hash.as_deref(), &password)).await;
-        right.unwrap_or_default().then_some((name.clone(), version?, None))
+        let valid = spawn_blocking(move || password_matches(hash.as_deref(), &password)).await;
+        valid.unwrap_or_default().then_some((name.clone(), version?, None))
     }
 }
 
@@ -154,8 +155,8 @@ fn user_for_token(
     users.find_map(|(user_name, user)| {
         let mut tokens = user.tokens.values();
         let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;
-        let left = token.expires_at.map(|expiry| expiry.since_ms(now));
-        Some((user_name.clone(), user.revision(), left))
+        let remaining_ms = token.expires_at.map(|expiry| expiry.since_ms(now));
+        Some((user_name.clone(), user.revision(), remaining_ms))
     })
 }
 

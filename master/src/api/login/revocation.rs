@@ -83,7 +83,9 @@ async fn is_granted(call: &RequestContext, login: &Login, proof: &CredentialHash
         return api.store.read(|state| proof.holds(state, login, now));
     }
     match verify_on_master(call).await {
-        Ok(who) => who.user().is_some_and(|now| covers(&now.permissions, &login.permissions)),
+        Ok(principal) => {
+            principal.user().is_some_and(|now| covers(&now.permissions, &login.permissions))
+        }
         // Nothing can be revoked while no master responds.
         Err(error) => !matches!(error, ApiError::InvalidCredentials),
     }

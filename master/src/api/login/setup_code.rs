@@ -61,18 +61,18 @@ pub(crate) fn stored_code(shared: &Shared) -> Result<Option<String>, ApiError> {
 ///
 /// # Errors
 /// The code is wrong, or the client is rate-limited.
-pub(crate) fn check(shared: &Shared, peer: Peer, typed: &str) -> Result<(), ApiError> {
-    let (tries, address) = (&shared.logins.throttle, peer.address());
-    if let Some(seconds) = address.and_then(|address| tries.retry_after(address)) {
+pub(crate) fn check(shared: &Shared, peer: Peer, input: &str) -> Result<(), ApiError> {
+    let (throttle, address) = (&shared.logins.throttle, peer.address());
+    if let Some(seconds) = address.and_then(|address| throttle.retry_after(address)) {
         return Err(ApiError::TooManyLogins { seconds });
     }
-    let typed: String = typed.chars().filter(char::is_ascii_alphanumeric).collect();
+    let input: String = input.chars().filter(char::is_ascii_alphanumeric).collect();
     // Compare hashes so that timing reveals nothing about the code.
     let hash = |code: String| token_hash(&Secret::new(code.into_bytes()));
-    let typed = hash(typed.to_ascii_uppercase());
-    let right = stored_code(shared)?.is_some_and(|code| hash(code) == typed);
-    address.into_iter().for_each(|address| tries.record(address, right));
-    if right { Ok(()) } else { Err(ApiError::InvalidCredentials) }
+    let input = hash(input.to_ascii_uppercase());
+    let valid = stored_code(shared)?.is_some_and(|code| hash(code) == input);
+    address.into_iter().for_each(|address| throttle.record(address, valid));
+    if valid { Ok(()) } else { Err(ApiError::InvalidCredentials) }
 }
 
 /// Deletes the setup code, which is single-use.

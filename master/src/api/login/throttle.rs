@@ -25,10 +25,10 @@ struct Failures {
 
 impl Failures {
     fn until(&self) -> Instant {
-        let more = self.times.saturating_sub(FREE_ATTEMPTS);
-        let wait = match more {
+        let excess = self.times.saturating_sub(FREE_ATTEMPTS);
+        let wait = match excess {
             0 => Duration::ZERO,
-            more => Duration::from_secs(1 << more.min(6)).min(DELAY_MAX),
+            excess => Duration::from_secs(1 << excess.min(6)).min(DELAY_MAX),
         };
         self.last + wait
     }
@@ -39,15 +39,15 @@ impl LoginThrottle {
     pub fn retry_after(&self, address: IpAddr) -> Option<u64> {
         let failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let until = failed.get(&network(address))?.until();
-        let left = until.saturating_duration_since(Instant::now());
-        (!left.is_zero()).then(|| left.as_secs() + 1)
+        let remaining = until.saturating_duration_since(Instant::now());
+        (!remaining.is_zero()).then(|| remaining.as_secs() + 1)
     }
 
     /// Records the result of a login attempt.
-    pub fn record(&self, address: IpAddr, right: bool) {
+    pub fn record(&self, address: IpAddr, success: bool) {
         let (address, now) = (network(address), Instant::now());
         let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if right {
+        if success {
             failed.remove(&address);
             return;
         }
@@ -82,27 +82,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_failing_address_is_rate_limited() {
-        let tries = LoginThrottle::default();
+        let throttle = LoginThrottle::default();
         let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
         let (guesser, other) = (ip("2001:db8::1"), ip("2001:db8:1::1"));
         for _ in 0..FREE_ATTEMPTS {
-            tries.record(guesser, false);
-            assert_eq!(tries.retry_after(guesser), None);
+            throttle.record(guesser, false);
+            assert_eq!(throttle.retry_after(guesser), None);
         }
-        tries.record(ip("2001:db8::ffff"), false);
-        assert!(tries.retry_after(guesser).is_some_and(|wait| wait <= 3));
-        assert_eq!(tries.retry_after(other), None);
+        throttle.record(ip("2001:db8::ffff"), false);
+        assert!(throttle.retry_after(guesser).is_some_and(|wait| wait <= 3));
+        assert_eq!(throttle.retry_after(other), None);
         tokio::time::advance(Duration::from_secs(3)).await;
-        assert_eq!(tries.retry_after(guesser), None);
+        assert_eq!(throttle.retry_after(guesser), None);
         for _ in 0..20 {
-            tries.record(guesser, false);
+            throttle.record(guesser, false);
         }
-        assert!(tries.retry_after(guesser).is_some_and(|wait| wait <= 61));
-        tries.record(guesser, true);
-        assert_eq!(tries.retry_after(guesser), None);
+        assert!(throttle.retry_after(guesser).is_some_and(|wait| wait <= 61));
+        throttle.record(guesser, true);
+        assert_eq!(throttle.retry_after(guesser), None);
         for number in 0..=ADDRESSES_MAX as u32 {
-            tries.record(std::net::Ipv4Addr::from_bits(number).into(), false);
+            throttle.record(std::net::Ipv4Addr::from_bits(number).into(), false);
         }
-        assert!(tries.0.lock().expect("a lock").len() <= ADDRESSES_MAX);
+        assert!(throttle.0.lock().expect("a lock").len() <= ADDRESSES_MAX);
     }
 }

@@ -19,8 +19,8 @@ pub(crate) fn name_networks(definition: &mut Value, name: &str) {
                 fill(address, "networkName", name);
             }
             for key in ["apps", "groups"] {
-                if let Some(below) = item.get_mut(key) {
-                    name_networks(below, name);
+                if let Some(child) = item.get_mut(key) {
+                    name_networks(child, name);
                 }
             }
         }
@@ -46,7 +46,7 @@ mod tests {
             {"networks": [{"mode": "host"}, {"mode": "container/bridge"}]}
         ], "groups": [{"apps": [{"ipAddress": {}}, {"ipAddress": null}, 7]}]});
         name_networks(&mut group, "dcos");
-        let want = json!({"apps": [
+        let expected = json!({"apps": [
             {"networks": [
                 {"mode": "container", "name": "dcos"},
                 {"mode": "container", "name": "own"},
@@ -54,6 +54,6 @@ mod tests {
             ]},
             {"networks": [{"mode": "host"}, {"mode": "container/bridge"}]}
         ], "groups": [{"apps": [{"ipAddress": {"networkName": "dcos"}}, {"ipAddress": null}, 7]}]});
-        assert_eq!(group, want);
+        assert_eq!(group, expected);
     }
 }

@@ -36,11 +36,11 @@ pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
         Some("light") => PlanFormat::Light,
         _ => PlanFormat::Heavy,
     };
-    let cut = call.hangup.clone();
+    let hangup = call.hangup.clone();
     let events = call
         .api()
         .events
-        .attach(call.client_ip(), filter, cut)
+        .attach(call.client_ip(), filter, hangup)
         .ok_or(ApiError::TooManyEventStreams { max: STREAMS_MAX })?;
     let feed = Feed { events, format, stop: call.shared.shutdown.clone() };
     let body = Body::from_stream(futures_util::stream::unfold(feed, next));

@@ -57,19 +57,19 @@ pub(crate) async fn set(call: &RequestContext, body: Body) -> Result<Reply, ApiE
 }
 
 fn read(body: &Value) -> Result<Change, ApiError> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     let mut text = |key: &str| match body.get(key) {
         Some(Value::String(text)) => Some(text.clone()),
         other => {
             let code = other.map_or("error.path.missing", |_| "error.expected.jsstring");
-            wrong.push(FieldError::new(format!("/{key}"), code));
+            errors.push(FieldError::new(format!("/{key}"), code));
             None
         }
     };
     let (logger, level_name) = (text("logger"), text("level"));
     let level = level_name.as_deref().and_then(LogLevel::parse).map(LogLevel::as_str);
     if level_name.is_some() && level.is_none() {
-        wrong.push(FieldError::new("/level", "error.unknown.enum.literal"));
+        errors.push(FieldError::new("/level", "error.unknown.enum.literal"));
     }
     let duration_seconds = match body.get("durationSeconds") {
         None | Some(Value::Null) => None,
@@ -82,20 +82,20 @@ fn read(body: &Value) -> Result<Change, ApiError> {
             };
             let seconds = seconds.filter(|seconds| *seconds > 0);
             if seconds.is_none() {
-                wrong.push(FieldError::new("/durationSeconds", code));
+                errors.push(FieldError::new("/durationSeconds", code));
             }
             seconds
         }
     };
     match (logger, level) {
-        (Some(logger), Some(level)) if wrong.is_empty() && !logger.trim().is_empty() => {
+        (Some(logger), Some(level)) if errors.is_empty() && !logger.trim().is_empty() => {
             Ok(Change { logger: logger.trim().to_string(), level, duration_seconds })
         }
-        _ if wrong.is_empty() => {
+        _ if errors.is_empty() => {
             let details = vec![FieldError::new("/logger", "must not be empty")];
             Err(ApiError::NotValid { details })
         }
-        _ => Err(ApiError::WrongType { details: wrong }),
+        _ => Err(ApiError::WrongType { details: errors }),
     }
 }
 
@@ -119,15 +119,15 @@ mod tests {
             (json!({ "logger": "a", "level": "loud" }), "/level"),
             (json!([]), "/logger /level"),
         ];
-        for (body, want) in rows {
-            let got = match read(&body) {
+        for (body, expected) in rows {
+            let actual = match read(&body) {
                 Ok(c) => format!("{} {} {:?}", c.logger, c.level, c.duration_seconds),
                 Err(ApiError::WrongType { details } | ApiError::NotValid { details }) => {
                     details.into_iter().map(|d| d.path).collect::<Vec<_>>().join(" ")
                 }
                 Err(other) => panic!("{other}"),
             };
-            assert_eq!(got, want, "{body}");
+            assert_eq!(actual, expected, "{body}");
         }
     }
 }

@@ -88,12 +88,13 @@ pub(crate) fn dns(call: &RequestContext, kind: &str, name: &str) -> Result<Reply
         StatusCode::OK,
         &match kind {
             "hosts" => {
-                let found = addresses(call, name).into_iter();
-                let found: Vec<Value> = found.map(|ip| json!({ "host": host, "ip": ip })).collect();
-                or_empty(found, json!({ "host": "", "ip": "" }))
+                let records = addresses(call, name).into_iter();
+                let records: Vec<Value> =
+                    records.map(|ip| json!({ "host": host, "ip": ip })).collect();
+                or_empty(records, json!({ "host": "", "ip": "" }))
             }
             "services" => {
-                let found =
+                let records =
                     names(call).targets(name).unwrap_or_default().into_iter().map(|target| {
                         json!({
                             "service": name,
@@ -103,7 +104,7 @@ pub(crate) fn dns(call: &RequestContext, kind: &str, name: &str) -> Result<Reply
                         })
                     });
                 or_empty(
-                    found.collect(),
+                    records.collect(),
                     json!({ "service": "", "host": "", "ip": "", "port": "" }),
                 )
             }
@@ -116,8 +117,8 @@ pub(crate) fn dns(call: &RequestContext, kind: &str, name: &str) -> Result<Reply
     ))
 }
 
-fn or_empty(found: Vec<Value>, empty: Value) -> Value {
-    if found.is_empty() { json!([empty]) } else { found.into() }
+fn or_empty(records: Vec<Value>, placeholder: Value) -> Value {
+    if records.is_empty() { json!([placeholder]) } else { records.into() }
 }
 
 /// Resolves a name. The master that the client contacted is listed at the address that the client
@@ -127,8 +128,8 @@ fn addresses(call: &RequestContext, name: &str) -> Vec<String> {
         "master.mesos" => masters(call).into_iter().map(|master| master.ip).collect(),
         "leader.mesos" | "marathon.mesos" => vec![leader(&masters(call)).to_string()],
         _ => {
-            let found = names(call).addresses(name).unwrap_or_default();
-            found.iter().map(ToString::to_string).collect()
+            let ips = names(call).addresses(name).unwrap_or_default();
+            ips.iter().map(ToString::to_string).collect()
         }
     }
 }
@@ -319,14 +320,14 @@ impl View<'_> {
             "offered_resources": resources(&Resources::default(), ""),
         });
         if with_tasks {
-            let lists = json!({
+            let task_fields = json!({
                 "tasks": self.tasks(),
                 "completed_tasks": self.completed_tasks(),
                 "unreachable_tasks": [],
                 "executors": [],
                 "offers": [],
             });
-            add(&mut framework, lists);
+            add(&mut framework, task_fields);
         } else {
             add(&mut framework, counts(tasks().map(|task| task.state)));
             let slaves: Vec<&str> = self.state.agents.keys().map(|id| id.as_str()).collect();
@@ -466,9 +467,9 @@ fn single_port_ranges(ports: impl Iterator<Item = u16>) -> String {
     ranges(&ports.map(|port| PortRange { begin: port, end: port }).collect::<Vec<_>>())
 }
 
-fn add(object: &mut Value, more: Value) {
-    if let (Value::Object(object), Value::Object(more)) = (object, more) {
-        object.extend(more);
+fn add(object: &mut Value, extra: Value) {
+    if let (Value::Object(object), Value::Object(extra)) = (object, extra) {
+        object.extend(extra);
     }
 }
 
@@ -488,8 +489,8 @@ mod tests {
             ("[fd00::1]", "fd00::1"),
             ("pi.lan", "pi.lan"),
         ];
-        for (address, want) in rows {
-            assert_eq!(host_of(address), want);
+        for (address, expected) in rows {
+            assert_eq!(host_of(address), expected);
         }
     }
 

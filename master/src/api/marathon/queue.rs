@@ -68,8 +68,9 @@ fn unused_offer(entry: &QueueEntry, offer: &Offer, at: &str) -> Value {
 fn offer_json(offer: &Offer) -> Value {
     let free = &offer.free;
     let mib = |bytes: u64| bytes as f64 / BYTES_PER_MIB as f64;
-    let any = offer.roles.is_empty() || offer.roles.contains(ROLE_ANY);
-    let role = if any { ROLE_ANY } else { offer.roles.first().map_or(ROLE_ANY, String::as_str) };
+    let any_role = offer.roles.is_empty() || offer.roles.contains(ROLE_ANY);
+    let role =
+        if any_role { ROLE_ANY } else { offer.roles.first().map_or(ROLE_ANY, String::as_str) };
     let scalar = |name: &str, value: f64| json!({ "name": name, "role": role, "scalar": value });
     let ranges: Vec<Value> =
         offer.ports.iter().map(|r| json!({ "begin": r.begin, "end": r.end })).collect();

@@ -33,8 +33,8 @@ impl Selector {
         self.0.iter().all(|(key, condition)| {
             labels.get(key).is_some_and(|value| match condition {
                 Condition::Present => true,
-                Condition::Is(want) => value == want,
-                Condition::IsNot(other) => value != other,
+                Condition::Is(expected) => value == expected,
+                Condition::IsNot(excluded) => value != excluded,
                 Condition::In(set) => set.contains(value),
                 Condition::NotIn(set) => !set.contains(value),
             })
@@ -68,13 +68,13 @@ impl Parser {
         if self.literal("!=").is_some() {
             return self.term().map(Condition::IsNot);
         }
-        let back = self.at;
+        let start = self.at;
         match self.term().as_deref() {
             Some("in") => self.set().map(Condition::In),
             Some("notin") => self.set().map(Condition::NotIn),
             Some(_) => None,
             None => {
-                self.at = back;
+                self.at = start;
                 Some(Condition::Present)
             }
         }
@@ -111,8 +111,8 @@ impl Parser {
     fn literal(&mut self, text: &str) -> Option<()> {
         self.spaces();
         let end = self.at + text.len();
-        let found = self.text.get(self.at..end)?.iter().copied().eq(text.chars());
-        found.then(|| self.at = end)
+        let matched = self.text.get(self.at..end)?.iter().copied().eq(text.chars());
+        matched.then(|| self.at = end)
     }
 
     fn spaces(&mut self) {
@@ -146,8 +146,8 @@ mod tests {
             (r"in==x\ y", true),
             ("in", true),
         ];
-        for (text, want) in rows {
-            assert_eq!(Selector::parse(text).unwrap().selects(&labels), want, "{text}");
+        for (text, expected) in rows {
+            assert_eq!(Selector::parse(text).unwrap().selects(&labels), expected, "{text}");
         }
         for text in ["", "==", "env=prod", "env in ()", "env in (a", "env prod", "a,,b", "a,"] {
             let error = Selector::parse(text).unwrap_err();

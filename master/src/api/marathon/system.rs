@@ -15,7 +15,9 @@ use serde_json::json;
 pub(crate) fn ping(call: &RequestContext) -> Reply {
     match accept::negotiate(&call.headers, &[TEXT, JSON, HTML]) {
         Some(JSON) => reply::typed(StatusCode::OK, JSON, "\"pong\""),
-        Some(form) => reply::typed(StatusCode::OK, if form == HTML { HTML } else { TEXT }, "pong"),
+        Some(media_type) => {
+            reply::typed(StatusCode::OK, if media_type == HTML { HTML } else { TEXT }, "pong")
+        }
         None => reply::empty(StatusCode::NO_CONTENT),
     }
 }

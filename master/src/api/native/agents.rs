@@ -46,8 +46,8 @@ pub(in crate::api) async fn change(
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     let bytes = body::read(&call.headers, body).await?;
     let patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {
-        let form = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
-        ApiError::Argument(format!("{form}: {error}"))
+        let hint = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
+        ApiError::Argument(format!("{hint}: {error}"))
     })?;
     let validated = validate_patch(patch)?;
     tracing::info!(%agent_id, change = ?validated, "changing agent settings");
@@ -63,8 +63,8 @@ pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiErr
     let by_name: Vec<&Agent> = state.agents.values().filter(|a| a.name == name).collect();
     let by_id_prefix =
         || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
-    let found: Vec<&Agent> = if by_name.is_empty() { by_id_prefix() } else { by_name };
-    match found.as_slice() {
+    let candidates: Vec<&Agent> = if by_name.is_empty() { by_id_prefix() } else { by_name };
+    match candidates.as_slice() {
         [] => Err(ApiError::AgentUnknown(name.into())),
         [one] => Ok(one),
         several => Err(ApiError::Ambiguous {
@@ -102,9 +102,9 @@ fn validate_patch(patch: AgentPatch) -> Result<AgentChange, ApiError> {
 }
 
 fn is_valid_name(name: &str) -> bool {
-    let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
+    let valid_length = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
     let reserved = ["hostname", "@hostname"].contains(&name);
-    fits && !reserved && !name.chars().any(|c| c.is_whitespace() || c.is_control())
+    valid_length && !reserved && !name.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
 /// Returns whether a role name is valid under Mesos' rules.
@@ -174,8 +174,8 @@ fn hardware(vitals: &Vitals) -> HardwareView {
 }
 
 fn device_view(state: &State, agent_id: &AgentId, device: &OfferedDevice) -> DeviceView {
-    let holds = |task: &&Task| task.devices.iter().any(|assigned| assigned.key == device.key);
-    let tasks = state.tasks_on(agent_id).map(|(_, task)| task).filter(holds);
+    let uses_device = |task: &&Task| task.devices.iter().any(|assigned| assigned.key == device.key);
+    let tasks = state.tasks_on(agent_id).map(|(_, task)| task).filter(uses_device);
     DeviceView {
         ids: device.ids.clone(),
         shared: device.shared,
@@ -232,9 +232,9 @@ mod tests {
             ("twin", Err("'twin' could be any of: fff3, fff4")),
             ("pi", Err("Agent 'pi' does not exist")),
         ];
-        for (name, want) in rows {
-            let found = find(&state, name).map(|a| a.id.to_string()).map_err(|e| e.to_string());
-            assert_eq!(found, want.map(str::to_string).map_err(str::to_string), "{name}");
+        for (name, expected) in rows {
+            let actual = find(&state, name).map(|a| a.id.to_string()).map_err(|e| e.to_string());
+            assert_eq!(actual, expected.map(str::to_string).map_err(str::to_string), "{name}");
         }
     }
 

@@ -89,8 +89,8 @@ async fn gather(
         }
         tokio::select! {
             finished = reading.join_next() => {
-                let waits = finished.is_none() && follow;
-                if finished.is_none() && (!waits || changes.changed().await.is_err()) {
+                let should_wait = finished.is_none() && follow;
+                if finished.is_none() && (!should_wait || changes.changed().await.is_err()) {
                     return;
                 }
             }
@@ -105,12 +105,12 @@ fn sources(state: &State, id: &AppId) -> Vec<Source> {
     let all = started.flat_map(|task| {
         let source =
             |task_id| Source { task_id, agent_id: task.agent_id.clone(), host: task.host.clone() };
-        let of_container = |container: &bramble_core::model::TaskContainer| {
+        let container_source = |container: &bramble_core::model::TaskContainer| {
             task.id.of_container(&container.status.name).map(source)
         };
         match task.containers.is_empty() {
             true => vec![source(task.id.clone())],
-            false => task.containers.iter().filter_map(of_container).collect(),
+            false => task.containers.iter().filter_map(container_source).collect(),
         }
     });
     all.collect()

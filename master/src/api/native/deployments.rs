@@ -38,16 +38,16 @@ pub(in crate::api) async fn withdraw(call: &RequestContext, id: String) -> Resul
 
 fn view(deployment: &Deployment, state: &State) -> DeploymentView {
     let apps = progress(deployment, state);
-    let waits =
+    let is_waiting =
         |app: &Progress<'_>| matches!(app.stage, Stage::CanaryWaiting | Stage::GreenWaiting);
-    let starts = |app: &Progress<'_>| matches!(app.stage, Stage::Canary | Stage::Green);
+    let is_starting = |app: &Progress<'_>| matches!(app.stage, Stage::Canary | Stage::Green);
     let steps = u32::try_from(deployment.plan.steps.len()).unwrap_or(u32::MAX);
     DeploymentView {
         id: deployment.id.0.clone(),
         version: timestamp::format(deployment.version),
         current_step: deployment.current_step.saturating_add(1).min(steps),
         total_steps: steps,
-        waiting: apps.iter().any(waits) && !apps.iter().any(starts),
+        waiting: apps.iter().any(is_waiting) && !apps.iter().any(is_starting),
         undoes: deployment.rollback_of.as_ref().map(|undo| RollbackView {
             deployment_id: undo.id.0.clone(),
             reason: undo.reason.to_string(),

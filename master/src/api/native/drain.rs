@@ -23,11 +23,11 @@ pub(in crate::api) fn one(call: &RequestContext, name: &str) -> Result<Reply, Ap
 pub(in crate::api) async fn change(
     call: &RequestContext,
     name: &str,
-    on: bool,
+    draining: bool,
 ) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
-    tracing::info!(%agent_id, draining = on, "changing agent drain state");
-    let command = match on {
+    tracing::info!(%agent_id, draining = draining, "changing agent drain state");
+    let command = match draining {
         true => Command::Drain { agent_id },
         false => Command::Undrain { agent_id },
     };
@@ -43,22 +43,22 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
         host: agent.name.clone(),
         state: drain_state(state, &agent.id).into(),
         since: state.draining.get(&agent.id).map(|drain| timestamp::format(drain.since)),
-        tasks: tasks.iter().map(|left| task(state, &agent.id, left)).collect(),
+        tasks: tasks.iter().map(|remaining| task(state, &agent.id, remaining)).collect(),
     })
 }
 
-fn task(state: &State, agent_id: &AgentId, left: &RemainingTask<'_>) -> DrainTask {
+fn task(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> DrainTask {
     DrainTask {
-        id: left.task.id.0.clone(),
-        app: left.instance.app_id.0.clone(),
-        goes: left.status.leaves_unaided(),
-        message: describe_drain_status(state, agent_id, &left.status),
+        id: remaining.task.id.0.clone(),
+        app: remaining.instance.app_id.0.clone(),
+        goes: remaining.status.leaves_automatically(),
+        message: describe_drain_status(state, agent_id, &remaining.status),
     }
 }
 
 /// Explains why a task is still on an agent.
-fn describe_drain_status(state: &State, agent_id: &AgentId, stay: &DrainStatus) -> String {
-    match stay {
+fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus) -> String {
+    match status {
         DrainStatus::Run => "waiting for the job run to finish".into(),
         DrainStatus::NotDraining => "its agent is not draining".into(),
         DrainStatus::Stopping => "stopping".into(),

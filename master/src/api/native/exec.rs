@@ -72,30 +72,30 @@ pub(super) async fn begin(
         ));
     }
     let permit = stream_permit(&call.shared)?;
-    let found = call.api().store.read(|state| find(state, name))?;
-    authorization::permit_task(call, &found.task_id)?;
-    if !found.running {
-        return Err(ApiError::NotRunning(found.task_id.to_string()));
+    let target = call.api().store.read(|state| find(state, name))?;
+    authorization::permit_task(call, &target.task_id)?;
+    if !target.running {
+        return Err(ApiError::NotRunning(target.task_id.to_string()));
     }
     let request = StreamRequest::Exec {
-        task_id: found.task_id.clone(),
+        task_id: target.task_id.clone(),
         command,
         tty,
         rows: call.query.number("rows").unwrap_or(ROWS),
         columns: call.query.number("columns").unwrap_or(COLUMNS),
     };
-    Ok((permit, open(call.api(), &found.agent_id, request).await?))
+    Ok((permit, open(call.api(), &target.agent_id, request).await?))
 }
 
 fn is_exec_upgrade(headers: &HeaderMap) -> bool {
-    let has = |name, token: &str| {
+    let has_token = |name, token: &str| {
         headers
             .get_all(name)
             .iter()
             .filter_map(|v| v.to_str().ok())
             .any(|value| value.split(',').any(|item| item.trim().eq_ignore_ascii_case(token)))
     };
-    has(header::CONNECTION, "upgrade") && has(header::UPGRADE, EXEC_UPGRADE)
+    has_token(header::CONNECTION, "upgrade") && has_token(header::UPGRADE, EXEC_UPGRADE)
 }
 
 /// Copies data in both directions until the command exits or the client disconnects. A disconnect

@@ -18,13 +18,8 @@ pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
-    let Forecast {
-        desired,
-        placements: landings,
-        unplaced,
-        blockers: in_the_way,
-        without_offer: silent,
-    } = forecast;
+    let Forecast { desired, placements: landings, unplaced, blockers: in_the_way, without_offer } =
+        forecast;
     let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
     let placement = |(id, instances): (AgentId, u32)| PlacementView {
         host: host(&id),
@@ -40,7 +35,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
     let mut agents: Vec<ObstacleView> =
         in_the_way.into_iter().map(|(id, reasons)| obstacle(id, true, &reasons)).collect();
     if unplaced > 0 {
-        agents.extend(silent.into_iter().map(|id| obstacle(id, false, &[])));
+        agents.extend(without_offer.into_iter().map(|id| obstacle(id, false, &[])));
     }
     ForecastView {
         app: app.id.0.clone(),

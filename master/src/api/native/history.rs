@@ -26,7 +26,7 @@ fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {
         (Some(before), Some(after)) => differences(before, after),
         _ => Vec::new(),
     };
-    let what = match &note.entry {
+    let action = match &note.entry {
         AuditEntry::Deployed if before.is_none() => "created".into(),
         AuditEntry::Deployed if differs.is_empty() => "restarted".into(),
         AuditEntry::Deployed => "changed".into(),
@@ -37,5 +37,5 @@ fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {
         AuditEntry::Scaled { reason, .. } => format!("scaled itself: {reason}"),
     };
     let (at, user, from) = (timestamp::format(note.at), note.user.clone(), note.from.clone());
-    AppChange { at, user, from, what, differs }
+    AppChange { at, user, from, what: action, differs }
 }

@@ -281,23 +281,23 @@ async fn relay(
     names: Option<&Shared>,
 ) {
     let progress = Progress::new(receivers.len(), lines);
-    let verdicts = join_all(receivers.into_iter().enumerate().map(|(seat, (agent, receive))| {
+    let results = join_all(receivers.into_iter().enumerate().map(|(seat, (agent, receive))| {
         let progress = &progress;
         async move { (agent, follow_progress(seat, receive, progress).await) }
     }));
-    let mut verdicts = std::pin::pin!(verdicts);
+    let mut results = std::pin::pin!(results);
     // An agent that rejects the archive responds before it has read all of it.
-    let (sent, verdicts) = tokio::select! {
-        verdicts = verdicts.as_mut() => (Ok(()), verdicts),
+    let (sent, results) = tokio::select! {
+        results = results.as_mut() => (Ok(()), results),
         sent = upload.copy(&mut archive) => {
             if sent.is_err() {
                 upload.abort();
             }
-            (sent, verdicts.await)
+            (sent, results.await)
         }
     };
     let last = match sent {
-        Ok(()) => combine_results(verdicts),
+        Ok(()) => combine_results(results),
         Err(reason) => LoadLine::Failed(reason),
     };
     if matches!(last, LoadLine::Failed(_) | LoadLine::Lost(_)) {
@@ -377,17 +377,17 @@ async fn follow_progress(
 /// Combines the agents' results. An agent that disconnected during the upload fetches the image
 /// from its peers later, so it counts as a failure only if no agent has the image.
 fn combine_results(
-    mut verdicts: Vec<(AgentId, Result<Vec<ImageSummary>, LoadFailure>)>,
+    mut results: Vec<(AgentId, Result<Vec<ImageSummary>, LoadFailure>)>,
 ) -> LoadLine {
-    if verdicts.iter().any(|(_, verdict)| verdict.is_ok()) {
+    if results.iter().any(|(_, result)| result.is_ok()) {
         let is_lost =
             |line: &fn(String) -> LoadLine| matches!(line(String::new()), LoadLine::Lost(_));
-        verdicts.retain(|(_, verdict)| !matches!(verdict, Err((line, _)) if is_lost(line)));
+        results.retain(|(_, result)| !matches!(result, Err((line, _)) if is_lost(line)));
     }
-    let single_agent = verdicts.len() == 1;
+    let single_agent = results.len() == 1;
     let mut all = Vec::new();
-    for (agent, verdict) in verdicts {
-        match verdict {
+    for (agent, result) in results {
+        match result {
             Ok(images) => all.extend(images.into_iter().map(|image| (agent.clone(), image))),
             Err((line, reason)) if single_agent => return line(reason),
             Err((line, reason)) => return line(format!("agent {agent}: {reason}")),
@@ -410,10 +410,10 @@ impl<'a> Progress<'a> {
 
     fn read(&self, seat: usize, bytes: u64) {
         let (before, after) = {
-            let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-            let before = read.iter().copied().min();
-            read[seat] = bytes;
-            (before, read.iter().copied().min())
+            let mut positions = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+            let before = positions.iter().copied().min();
+            positions[seat] = bytes;
+            (before, positions.iter().copied().min())
         };
         if let Some(slowest) = after.filter(|_| after > before) {
             self.report(LoadLine::Read(slowest));
@@ -457,10 +457,13 @@ mod tests {
     #[test]
     fn one_failure_fails_the_load_and_names_the_agent_among_several() {
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
-        let bad = || Err((LoadLine::Failed as fn(String) -> LoadLine, "truncated".to_string()));
-        assert_eq!(combine_results(vec![(a.clone(), bad())]), LoadLine::Failed("truncated".into()));
-        let two = combine_results(vec![(a, Ok(vec![image("x", 1)])), (b, bad())]);
-        assert_eq!(two, LoadLine::Failed("agent b: truncated".into()));
+        let failed = || Err((LoadLine::Failed as fn(String) -> LoadLine, "truncated".to_string()));
+        assert_eq!(
+            combine_results(vec![(a.clone(), failed())]),
+            LoadLine::Failed("truncated".into())
+        );
+        let outcome = combine_results(vec![(a, Ok(vec![image("x", 1)])), (b, failed())]);
+        assert_eq!(outcome, LoadLine::Failed("agent b: truncated".into()));
         let lost = || Err((LoadLine::Lost as fn(String) -> LoadLine, "gone".to_string()));
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
         let combined =

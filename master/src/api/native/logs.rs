@@ -22,8 +22,8 @@ pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Re
     let (options, stderr) = (LogOptions::of(call)?, call.query.flag("stderr", false));
     let permit = stream_permit(&call.shared)?;
     let stream = match call.api().store.read(|state| find(state, name)) {
-        Ok(found) => {
-            open(call.api(), &found.agent_id, options.request(found.task_id, stderr)).await?
+        Ok(target) => {
+            open(call.api(), &target.agent_id, options.request(target.task_id, stderr)).await?
         }
         Err(unknown) => open_exited_task_log(call, name, options, stderr).await.ok_or(unknown)?,
     };

@@ -45,7 +45,7 @@ pub(super) use os::{
     confirm as confirm_os, list as os, one as os_of, stage as stage_os, try_spare as try_os,
 };
 pub(super) use secrets::{
-    https_authority, list as secrets, put as put_secret, remove as remove_secret,
+    get_https_ca, list as secrets, put as put_secret, remove as remove_secret,
 };
 pub(super) use status::{own_node, status, token};
 pub(super) use terminal::terminal;

@@ -11,7 +11,7 @@ use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{SecretRecord, State, secret_name};
 use bramble_net::{HttpsCa, certificate_of};
-use bramble_protocol::native::{HttpsAuthority, SecretView, Secrets};
+use bramble_protocol::native::{HttpsCaResponse, SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use bramble_protocol::timestamp;
 use bramble_protocol::{HTTPS_CA_SECRET, is_cluster_secret};
@@ -89,14 +89,14 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
 }
 
 /// `GET https-authority`: the certificate of the HTTPS CA, for clients to trust.
-pub(in crate::api) fn https_authority(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(in crate::api) fn get_https_ca(call: &RequestContext) -> Result<Reply, ApiError> {
     // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
     let opened = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
     let certificate =
         opened.and_then(|pem| certificate_of(std::str::from_utf8(pem.expose()).ok()?));
     let certificate = certificate.ok_or_else(|| ApiError::SecretUnknown(HTTPS_CA_SECRET.into()))?;
-    Ok(reply::json(StatusCode::OK, &HttpsAuthority { certificate }))
+    Ok(reply::json(StatusCode::OK, &HttpsCaResponse { certificate }))
 }
 
 fn checked(name: &str) -> Result<&str, ApiError> {
@@ -110,15 +110,17 @@ fn checked(name: &str) -> Result<&str, ApiError> {
 
 /// Parses the JSON form of a value. Error messages never include any part of the body.
 fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let form = || {
+    let format_error = || {
         ApiError::Argument(
             "expected {\"value\": \"...\"}, or the raw bytes with another content type".into(),
         )
     };
-    let Ok(Value::Object(mut object)) = serde_json::from_slice(bytes) else { return Err(form()) };
+    let Ok(Value::Object(mut object)) = serde_json::from_slice(bytes) else {
+        return Err(format_error());
+    };
     match (object.remove("value"), object.is_empty()) {
         (Some(Value::String(value)), true) => Ok(value.into_bytes()),
-        _ => Err(form()),
+        _ => Err(format_error()),
     }
 }
 

@@ -13,7 +13,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
     let outage = super::outage::outage(call).await;
     let shared = &call.shared;
     let elected = shared.is_leader();
-    let verdict = call.api().dismissal();
+    let dismissal = call.api().dismissal();
     let live = super::agents::LiveAgents::of(call);
     let vitals = live.offers.iter().map(|o| (o.agent_id.clone(), o.vitals.clone())).collect();
     let now = call.shared.api.store.now();
@@ -29,7 +29,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         pods: state.pods().count() as u64,
         tasks: active(state).count() as u64,
         deployments: state.deployments.len() as u64,
-        verdict: verdict.map(|rejection| rejection.message()),
+        verdict: dismissal.map(|rejection| rejection.message()),
         clones: call.api().callers.cloned(|id| name_of(state, id)),
         attention: active_alerts(state, &vitals, now).iter().map(AlertView::from).collect(),
     });

@@ -49,8 +49,8 @@ impl TaskMatch {
 pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
     let all =
         || state.instances.values().filter_map(|i| i.task.as_ref()).flat_map(TaskMatch::all_of);
-    if let Some(found) = all().find(|found| found.task_id.as_str() == name) {
-        return Ok(found);
+    if let Some(candidate) = all().find(|candidate| candidate.task_id.as_str() == name) {
+        return Ok(candidate);
     }
     let path = format!("/{}", name.trim_matches('/'));
     if let Some(record) = state.apps.get(&AppId::new(path.as_str())) {
@@ -60,21 +60,24 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
         && let Some(record) = state.pod(&AppId::new(pod))
     {
         let infix = format!(".{container}.");
-        let is_container = |found: &TaskMatch| found.task_id.as_str().contains(&infix);
+        let is_container = |candidate: &TaskMatch| candidate.task_id.as_str().contains(&infix);
         return unique_match(
             name,
             of_app(state, record).into_iter().filter(is_container).collect(),
         );
     }
-    unique_match(name, all().filter(|found| found.task_id.as_str().starts_with(name)).collect())
+    unique_match(
+        name,
+        all().filter(|candidate| candidate.task_id.as_str().starts_with(name)).collect(),
+    )
 }
 
-fn unique_match(name: &str, mut fits: Vec<TaskMatch>) -> Result<TaskMatch, ApiError> {
-    if fits.len() > 1 {
-        let candidates = fits.into_iter().map(|found| found.task_id.0).collect();
+fn unique_match(name: &str, mut matching: Vec<TaskMatch>) -> Result<TaskMatch, ApiError> {
+    if matching.len() > 1 {
+        let candidates = matching.into_iter().map(|candidate| candidate.task_id.0).collect();
         return Err(ApiError::Ambiguous { name: name.to_string(), candidates, away: Vec::new() });
     }
-    fits.pop().ok_or_else(|| ApiError::TaskUnknown(name.to_string()))
+    matching.pop().ok_or_else(|| ApiError::TaskUnknown(name.to_string()))
 }
 
 /// Returns the selectable entries for an app's preferred task, in the order described at [`find`].
@@ -88,12 +91,13 @@ fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     let last = record.exits.last().map(|exit| (&exit.task_id, &exit.agent_id));
     let failed = record.last_failure.as_ref().map(|failure| (&failure.task_id, &failure.agent_id));
     let Some((exited_id, agent_id)) = last.or(failed) else { return Vec::new() };
-    let found = |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };
+    let to_match =
+        |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };
     match &record.app.pod {
-        None => vec![found(exited_id.clone())],
+        None => vec![to_match(exited_id.clone())],
         Some(pod) => {
             let ids = pod.containers.iter().filter_map(|c| exited_id.of_container(&c.name));
-            ids.map(found).collect()
+            ids.map(to_match).collect()
         }
     }
 }
@@ -137,9 +141,10 @@ mod tests {
             ("idle", Err("Task 'idle' does not exist")),
             ("nothing", Err("Task 'nothing' does not exist")),
         ];
-        for (name, want) in rows {
-            let got = find(&state, name).map(|f| f.task_id.to_string()).map_err(|e| e.to_string());
-            assert_eq!(got, want.map(str::to_string).map_err(str::to_string), "{name}");
+        for (name, expected) in rows {
+            let actual =
+                find(&state, name).map(|f| f.task_id.to_string()).map_err(|e| e.to_string());
+            assert_eq!(actual, expected.map(str::to_string).map_err(str::to_string), "{name}");
         }
     }
 }

@@ -70,13 +70,13 @@ async fn relay_session(browser: Browser, agent: AgentStream) {
     let (to_browser, mut from_browser) = browser.split();
     let AgentStream { mut send, mut receive } = agent;
     {
-        let typed = forward_input(&mut from_browser, &mut send);
-        tokio::pin!(typed);
+        let input = forward_input(&mut from_browser, &mut send);
+        tokio::pin!(input);
         tokio::select! {
-            () = &mut typed => {}
+            () = &mut input => {}
             () = forward_output(&mut receive, to_browser) => {
                 // The browser closes the connection after it reads the exit message.
-                let _ = timeout(LINGER_TIMEOUT, typed).await;
+                let _ = timeout(LINGER_TIMEOUT, input).await;
             }
         }
     }

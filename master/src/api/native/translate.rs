@@ -32,8 +32,8 @@ pub(in crate::api) async fn translate(
         result.map_err(|error| ApiError::Argument(error.to_string()))?;
     let used_ports: BTreeMap<u16, String> = call.api().store.read(|state| {
         let ports = state.apps.keys().flat_map(|id| {
-            let of_app = services::ports_of(state, id).into_iter();
-            of_app
+            let app_ports = services::ports_of(state, id).into_iter();
+            app_ports
                 .flat_map(|port| port.numbers().collect::<Vec<_>>())
                 .map(|port| (port, id.to_string()))
         });

@@ -15,18 +15,18 @@ use http::StatusCode;
 pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
-    let measured = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
-    let measured = join_all(agents.iter().map(measured)).await;
+    let reports = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
+    let reports = join_all(agents.iter().map(reports)).await;
     // Filter to the apps that the user may see.
     let response: Vec<NodeUsageView> = call.api().store.read(|state| {
-        let of = |(id, measured): (&AgentId, Result<UsageReport, ApiError>)| {
-            let mut measured = measured.ok()?;
-            measured.tasks.retain(|task| state.apps.contains_key(&task.app));
-            measured.traffic.retain(|app, _| state.apps.contains_key(app));
+        let to_view = |(id, reports): (&AgentId, Result<UsageReport, ApiError>)| {
+            let mut reports = reports.ok()?;
+            reports.tasks.retain(|task| state.apps.contains_key(&task.app));
+            reports.traffic.retain(|app, _| state.apps.contains_key(app));
             let name = state.agents.get(id).map(|agent| agent.name.clone()).unwrap_or_default();
-            Some(NodeUsageView { id: id.to_string(), name, measured })
+            Some(NodeUsageView { id: id.to_string(), name, measured: reports })
         };
-        agents.iter().zip(measured).filter_map(of).collect()
+        agents.iter().zip(reports).filter_map(to_view).collect()
     });
     Ok(reply::json(StatusCode::OK, &response))
 }
@@ -41,14 +41,14 @@ pub(in crate::api) async fn steps_of_app(
     let agents = api.streams.connected();
     let request = || StreamRequest::Usage { app: Some(app.clone()), span };
     let all = agents.iter().map(|agent| query_agent::<Vec<UsageStep>>(api, agent, request()));
-    let mut sum: Vec<UsageStep> = Vec::new();
+    let mut totals: Vec<UsageStep> = Vec::new();
     for steps in join_all(all).await.into_iter().flatten() {
-        if steps.len() > sum.len() {
-            sum.resize(steps.len(), UsageStep::default());
+        if steps.len() > totals.len() {
+            totals.resize(steps.len(), UsageStep::default());
         }
-        sum.iter_mut().zip(&steps).for_each(|(sum, step)| sum.add(step));
+        totals.iter_mut().zip(&steps).for_each(|(totals, step)| totals.add(step));
     }
-    sum
+    totals
 }
 
 /// Returns a node's usage, newest step first.

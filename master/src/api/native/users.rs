@@ -51,7 +51,7 @@ struct Change {
 /// `PUT whoami`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct OwnPassword {
+struct PasswordChangeRequest {
     password: String,
     current_password: Option<String>,
 }
@@ -210,8 +210,8 @@ pub(in crate::api) async fn put_own_password(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
-    let form = r#"{"password": "...", "currentPassword": "..."}"#;
-    let OwnPassword { password, current_password } = read(&bytes, form)?;
+    let hint = r#"{"password": "...", "currentPassword": "..."}"#;
+    let PasswordChangeRequest { password, current_password } = read(&bytes, hint)?;
     require_password(call, current_password).await?;
     let change = UserChange::Put { password: Some(hashed(password).await?), permissions: None };
     commit(call, current_user(call)?, change).await?;
@@ -293,11 +293,11 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
 }
 
 fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
-    let none = "you are not logged in as a user. Send a user name and password";
+    let message = "you are not logged in as a user. Send a user name and password";
     call.principal
         .user()
         .map(|login| login.name.as_str())
-        .ok_or_else(|| ApiError::Argument(none.into()))
+        .ok_or_else(|| ApiError::Argument(message.into()))
 }
 
 async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result<(), ApiError> {
@@ -318,12 +318,12 @@ async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result
     change::commit(call, Command::ChangeUser { name: name.into(), change }).await.map(drop)
 }
 
-/// Parses a request body that should look like `form`. Errors never quote the body, which may
+/// Parses a request body that should look like `hint`. Errors never quote the body, which may
 /// contain a password.
-fn read<T: DeserializeOwned>(bytes: &[u8], form: &str) -> Result<T, ApiError> {
+fn read<T: DeserializeOwned>(bytes: &[u8], hint: &str) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
         ApiError::Argument(format!(
-            "invalid request body: expected {form} (line {}, column {})",
+            "invalid request body: expected {hint} (line {}, column {})",
             error.line(),
             error.column()
         ))
@@ -352,8 +352,8 @@ async fn hashed(password: String) -> Result<String, ApiError> {
 fn groups(permissions: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
     let group = |(path, role): (String, Role)| {
         let inner = path.trim_matches('/');
-        let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
-        if !inner.chars().all(good) || inner.contains("//") {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
+        if !inner.chars().all(is_allowed) || inner.contains("//") {
             let text = format!(
                 "invalid group '{path}': use a path such as /shop, or / for the whole \
                      cluster"

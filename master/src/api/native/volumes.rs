@@ -25,12 +25,12 @@ pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiErro
 /// Returns all volumes, including orphaned volumes on connected agents.
 pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     let agents = call.api().streams.connected();
-    let found =
+    let listings =
         |agent| query_agent::<Vec<VolumeSummary>>(call.api(), agent, StreamRequest::ListVolumes);
-    let found = join_all(agents.iter().map(found)).await;
+    let listings = join_all(agents.iter().map(listings)).await;
     let (mut sizes, mut responded) = (BTreeMap::new(), BTreeSet::new());
-    for (agent, found) in agents.into_iter().zip(found) {
-        match found {
+    for (agent, listings) in agents.into_iter().zip(listings) {
+        match listings {
             Ok(volumes) => {
                 let sized = |v: VolumeSummary| ((agent.clone(), v.id), v.size_bytes);
                 sizes.extend(volumes.into_iter().map(sized));
@@ -45,8 +45,8 @@ pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     // mistaken for an orphan.
     let mut views = call.api().store.read(volumes_in_state);
     for (key, view) in &mut views {
-        let nothing = responded.contains(&key.0).then_some(0);
-        view.used_bytes = sizes.remove(key).or(nothing);
+        let default_size = responded.contains(&key.0).then_some(0);
+        view.used_bytes = sizes.remove(key).or(default_size);
     }
     let names = call.api().store.read(|state| {
         let name = |id: &AgentId| state.agents.get(id).map(|agent| agent.name.clone());

@@ -43,10 +43,14 @@ pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Rep
 pub(in crate::api) fn ended(call: &RequestContext) -> Reply {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
-        let of = |record: &AppRecord| {
-            record.exits.iter().map(|exit| end_view(record, exit, store.now())).collect::<Vec<_>>()
+        let app_exits = |record: &AppRecord| {
+            record
+                .exits
+                .iter()
+                .map(|exit| task_exit_view(record, exit, store.now()))
+                .collect::<Vec<_>>()
         };
-        state.apps.values().flat_map(of).collect()
+        state.apps.values().flat_map(app_exits).collect()
     });
     all.sort_by(|a, b| a.at.cmp(&b.at));
     reply::json(StatusCode::OK, &all)
@@ -62,7 +66,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         delay_seconds: record.delay.until.since_ms(now).div_ceil(SECOND_MS),
         deployments: state.deployments_touching(id).map(|d| d.id.0.clone()).collect(),
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),
-        ends: record.exits.iter().map(|exit| end_view(record, exit, now)).collect(),
+        ends: record.exits.iter().map(|exit| task_exit_view(record, exit, now)).collect(),
         avoided: avoided(state, record, now),
         taken_back: record
             .last_rollback
@@ -96,17 +100,17 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             }
             _ => continue,
         }
-        let verdict = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, verdict)| verdict);
+        let resize = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, resize)| resize);
         let resident = instance_app.is_resident();
-        let moving = |why: &String| match resident {
+        let describe_move = |why: &String| match resident {
             true => format!("cannot move because its data is on this node, although {why}"),
             false => format!("will move when another node is available: {why}"),
         };
         let message = task
             .misplaced
             .as_ref()
-            .map(moving)
-            .or_else(|| describe_resize(task, verdict))
+            .map(describe_move)
+            .or_else(|| describe_resize(task, resize))
             .or_else(|| {
                 (!instance_app.is_ready(task)).then(|| describe_progress(instance_app, task))
             })
@@ -119,17 +123,18 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
 }
 
 fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
-    let how = describe_autoscaling(record);
-    match (record.app.instances, record.scaled_to_zero, how) {
-        (0, true, how) => {
-            let how = how.map(|how| format!("{how}; ")).unwrap_or_default();
-            Some(format!("{how}the next request starts it"))
+    let autoscaling = describe_autoscaling(record);
+    match (record.app.instances, record.scaled_to_zero, autoscaling) {
+        (0, true, autoscaling) => {
+            let autoscaling =
+                autoscaling.map(|autoscaling| format!("{autoscaling}; ")).unwrap_or_default();
+            Some(format!("{autoscaling}the next request starts it"))
         }
         (0, false, _) => Some(format!("stopped. Start it with: bramble scale {}=1", record.app.id)),
         _ if has_manual_override(record, now) && policy(&record.app).0.is_some() => {
             Some("scaled manually; autoscaling is paused for 5 minutes".into())
         }
-        (_, _, how) => how,
+        (_, _, autoscaling) => autoscaling,
     }
 }
 
@@ -148,7 +153,7 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
     let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
     let hosts: BTreeMap<_, _> =
         tasks.filter_map(|task| state.agents.get_key_value(&task.agent_id)).collect();
-    let mut found = Vec::new();
+    let mut peers = Vec::new();
     for offer in offers {
         let alerts = offer
             .vitals
@@ -156,7 +161,7 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
             .iter()
             .filter(|host_alert| host_alert.kind == HostAlertKind::PeerUnreachable);
         for ip in alerts.flat_map(|alert| alert.detail.split(' ')) {
-            found.extend(hosts.values().filter(|host| host.reach.ip == ip).map(|host| {
+            peers.extend(hosts.values().filter(|host| host.reach.ip == ip).map(|host| {
                 format!(
                     "{} cannot reach the tasks on {} ({ip}), and skips them",
                     offer.hostname, host.name
@@ -164,29 +169,29 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
             }));
         }
     }
-    found
+    peers
 }
 
 /// Returns the app's service ports that nodes cannot serve because they are in use.
 fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictView> {
-    let mut lost = Vec::new();
+    let mut conflicts = Vec::new();
     for port in services::ports_of(state, id) {
         for number in port.numbers().filter(|_| port.options.open_to != PortExposure::Nobody) {
             let occupied = offers.iter().filter(|offer| offer.occupied_ports.contains(&number));
-            let found = PortConflictView {
+            let conflict = PortConflictView {
                 port: number,
                 app: port.conflicts.get(&number).map(|app| app.0.clone()),
                 hosts: occupied.map(|offer| offer.hostname.clone()).collect(),
             };
-            if found.app.is_some() || !found.hosts.is_empty() {
-                lost.push(found);
+            if conflict.app.is_some() || !conflict.hosts.is_empty() {
+                conflicts.push(conflict);
             }
         }
     }
-    lost
+    conflicts
 }
 
-fn end_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitView {
+fn task_exit_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitView {
     TaskExitView {
         app: record.app.id.0.clone(),
         task_id: exit.task_id.0.clone(),
@@ -211,11 +216,11 @@ fn avoided(state: &State, record: &AppRecord, now: Time) -> Vec<AvoidedView> {
         .collect()
 }
 
-fn rollback_view(back: &RollbackRecord) -> RolledBackView {
+fn rollback_view(rollback: &RollbackRecord) -> RolledBackView {
     RolledBackView {
-        version: timestamp::format(back.version),
-        at: timestamp::format(back.at),
-        reason: back.reason.to_string(),
+        version: timestamp::format(rollback.version),
+        at: timestamp::format(rollback.at),
+        reason: rollback.reason.to_string(),
     }
 }
 
@@ -260,11 +265,11 @@ fn describe_restarts(task: &Task) -> Option<String> {
 }
 
 /// Describes how a task is resized to match its app.
-fn describe_resize(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<String> {
+fn describe_resize(task: &Task, resize: Option<&Result<(), Unresizable>>) -> Option<String> {
     if task.resizing().is_some() {
         return Some("being resized in place".into());
     }
-    match verdict? {
+    match resize? {
         Err(Unresizable::NewTask) | Ok(()) => None,
         Err(why) => {
             Some(format!("will be replaced instead of resized in place: {}", why.describe()))

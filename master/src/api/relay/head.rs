@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 /// The original client: `unix`, or an address with its port.
 const PEER_HEADER: HeaderName = HeaderName::from_static("x-bramble-peer");
 /// The node that must serve the request.
-const AIM_HEADER: HeaderName = HeaderName::from_static("x-bramble-aim");
+const TARGET_NODE_HEADER: HeaderName = HeaderName::from_static("x-bramble-aim");
 /// The requesting user; absent if the client has full access.
 const USER_HEADER: HeaderName = HeaderName::from_static("x-bramble-user");
 /// Targets for a user's request. Versions without user support reject these values instead of
@@ -52,7 +52,7 @@ pub(crate) struct Origin {
 
 /// Removes node-to-node headers from a client's request.
 pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
-    for name in [PEER_HEADER, AIM_HEADER, USER_HEADER, NOT_LEADER_HEADER] {
+    for name in [PEER_HEADER, TARGET_NODE_HEADER, USER_HEADER, NOT_LEADER_HEADER] {
         headers.remove(name);
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
 /// Reads and removes the forwarding node's headers. Returns `None` if they are invalid.
 pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     let peer = headers.remove(PEER_HEADER)?;
-    let forward_target = headers.remove(AIM_HEADER)?;
+    let forward_target = headers.remove(TARGET_NODE_HEADER)?;
     let user = headers.remove(USER_HEADER).map(|user| user.to_str().map(str::to_string));
     strip_internal_headers(headers);
     let peer = match peer.to_str().ok()? {
@@ -78,13 +78,13 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
 
 /// Builds the headers with which the node at `local_address` (`host:port`) forwards a request.
 pub(crate) fn request(
-    of: &HeaderMap,
+    original: &HeaderMap,
     (peer, user): (Peer, Option<&str>),
     forward_target: ForwardTarget,
     local_address: &str,
     upgrades: bool,
 ) -> HeaderMap {
-    let mut headers = end_to_end(of, upgrades);
+    let mut headers = end_to_end(original, upgrades);
     // This node handles `Expect` itself: it sends `100 Continue` when it reads the body.
     headers.remove(EXPECT);
     let peer = match peer {
@@ -102,7 +102,7 @@ pub(crate) fn request(
         (ForwardTarget::Master, Some(_)) => MASTER_FOR_USER,
     };
     insert(&mut headers, PEER_HEADER, &peer);
-    insert(&mut headers, AIM_HEADER, forward_target);
+    insert(&mut headers, TARGET_NODE_HEADER, forward_target);
     if let Some(user) = user {
         insert(&mut headers, USER_HEADER, user);
     }
@@ -114,10 +114,10 @@ pub(crate) fn request(
 }
 
 /// Builds the headers with which the node at `local_address` forwards a response.
-pub(crate) fn response(status: StatusCode, of: &HeaderMap, local_address: &str) -> HeaderMap {
-    let mut headers = end_to_end(of, status == StatusCode::SWITCHING_PROTOCOLS);
+pub(crate) fn response(status: StatusCode, original: &HeaderMap, local_address: &str) -> HeaderMap {
+    let mut headers = end_to_end(original, status == StatusCode::SWITCHING_PROTOCOLS);
     if status == StatusCode::UPGRADE_REQUIRED
-        && let Some(protocol) = of.get(UPGRADE)
+        && let Some(protocol) = original.get(UPGRADE)
     {
         // In a 426 response, the header is advice to the client and does not apply to this hop.
         headers.insert(UPGRADE, protocol.clone());
@@ -149,16 +149,16 @@ fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
 }
 
 /// Returns the headers without the hop-by-hop ones (RFC 9110, 7.6.1).
-fn end_to_end(of: &HeaderMap, upgrades: bool) -> HeaderMap {
-    let mut headers = of.clone();
-    let listed: Vec<HeaderName> = of
+fn end_to_end(original: &HeaderMap, upgrades: bool) -> HeaderMap {
+    let mut headers = original.clone();
+    let connection_options: Vec<HeaderName> = original
         .get_all(CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    let of_connection = [
+    let hop_by_hop = [
         CONNECTION,
         KEEP_ALIVE,
         PROXY_AUTHENTICATE,
@@ -169,10 +169,10 @@ fn end_to_end(of: &HeaderMap, upgrades: bool) -> HeaderMap {
         TRANSFER_ENCODING,
         UPGRADE,
     ];
-    for name in listed.into_iter().chain(of_connection) {
+    for name in connection_options.into_iter().chain(hop_by_hop) {
         headers.remove(name);
     }
-    if upgrades && let Some(protocol) = of.get(UPGRADE) {
+    if upgrades && let Some(protocol) = original.get(UPGRADE) {
         headers.insert(UPGRADE, protocol.clone());
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     }
@@ -206,14 +206,14 @@ mod tests {
             );
             assert_eq!(sent, headers(&[("host", "n1:8080"), ("x-marathon-via", "1.1 n1:8080")]));
         }
-        for wrong in [
+        for invalid in [
             &[][..],
             &[("x-bramble-peer", "unix")],
             &[("x-bramble-aim", "leader")],
             &[("x-bramble-peer", "pi"), ("x-bramble-aim", "leader")],
             &[("x-bramble-peer", "unix"), ("x-bramble-aim", "anyone")],
         ] {
-            assert_eq!(origin(&mut headers(wrong)), None, "{wrong:?}");
+            assert_eq!(origin(&mut headers(invalid)), None, "{invalid:?}");
         }
     }
 
@@ -234,8 +234,8 @@ mod tests {
             request(&headers(&rows), (Peer::Unix, None), ForwardTarget::Leader, "n1:1", false);
         let mut sent = sent;
         origin(&mut sent).unwrap();
-        let left = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
-        assert_eq!(sent, headers(&left));
+        let expected = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
+        assert_eq!(sent, headers(&expected));
         let upgrade_headers = headers(&[("connection", "upgrade"), ("upgrade", "x/1")]);
         let passed = response(StatusCode::SWITCHING_PROTOCOLS, &upgrade_headers, "n1:1");
         assert_eq!(

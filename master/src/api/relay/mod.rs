@@ -118,12 +118,12 @@ pub(crate) async fn route_request(
         if Instant::now() >= deadline {
             return serve_without_leader(&target, call, replayable).await;
         }
-        let again = deadline.min(Instant::now() + LEADER_RETRY_DELAY);
+        let retry_at = deadline.min(Instant::now() + LEADER_RETRY_DELAY);
         tokio::select! {
             changed = route.changed() => if changed.is_err() {
                 return serve_without_leader(&target, call, replayable).await;
             },
-            () = tokio::time::sleep_until(again) => {}
+            () = tokio::time::sleep_until(retry_at) => {}
         }
     }
 }
@@ -165,7 +165,7 @@ async fn attempt(
                 match forward(call, replayable, master, ForwardTarget::Master).await {
                     Attempt::NotExecuted if replayable.can_send() => {}
                     Attempt::Indeterminate if dispatch::is_read(&call.method) => {}
-                    settled => return settled,
+                    outcome => return outcome,
                 }
             }
             Attempt::NotExecuted
@@ -216,7 +216,7 @@ async fn serve_without_leader(
     }
     let api = call.api();
     let rejection = api.dismissal();
-    let sayable = match (api.knows_cluster(), served_by) {
+    let sayable = match (api.has_cluster_state(), served_by) {
         (_, ServedBy::Task) => true,
         // A deposed leader must not admit nodes.
         (true, served_by) => served_by != ServedBy::LeaderOnly,
@@ -240,7 +240,7 @@ async fn serve_without_leader(
         Some(local_state) => local_state().await,
         None => State::default(),
     };
-    let stale = match api.knows_cluster() {
+    let stale = match api.has_cluster_state() {
         true => stale_state::merge_local_tasks(api.store.read(State::clone), local_state),
         false => local_state,
     };
@@ -253,7 +253,7 @@ async fn serve_without_leader(
     {
         // This node only knows its own tasks, so the app may still exist elsewhere.
         Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
-            if !api.knows_cluster() =>
+            if !api.has_cluster_state() =>
         {
             return Err(ApiError::NoMaster(api.no_leader_reason().await));
         }
@@ -261,7 +261,7 @@ async fn serve_without_leader(
     };
     let headers = response.headers_mut();
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
-    let why = match (rejection, api.knows_cluster()) {
+    let why = match (rejection, api.has_cluster_state()) {
         (Some(rejection), _) => rejection.message(),
         (None, false) => "no master is reachable: showing only this node's tasks".into(),
         (None, true) => "no leader: recent changes may be missing".into(),

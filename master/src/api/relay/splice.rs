@@ -12,17 +12,17 @@ pub(super) async fn splice(
 ) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_leader, mut to_leader) = tokio::io::split(leader);
-    let up = copy_one_way(&mut from_client, &mut to_leader);
+    let upstream = copy_one_way(&mut from_client, &mut to_leader);
     let down = copy_one_way(&mut from_leader, &mut to_client);
-    tokio::pin!(up, down);
+    tokio::pin!(upstream, down);
     tokio::select! {
-        result = &mut up => {
+        result = &mut upstream => {
             result?;
             down.await
         }
         result = &mut down => {
             result?;
-            tokio::time::timeout(LINGER_TIMEOUT, up).await.unwrap_or(Ok(()))
+            tokio::time::timeout(LINGER_TIMEOUT, upstream).await.unwrap_or(Ok(()))
         }
     }
 }
@@ -53,21 +53,21 @@ mod tests {
         let (mut leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));
         let payload = vec![7u8; 100_000];
-        let (sent, got) = tokio::join!(
+        let (sent, received) = tokio::join!(
             async {
                 client.write_all(&payload).await.unwrap();
                 client.shutdown().await.unwrap();
             },
             async {
-                let mut got = Vec::new();
-                leader.read_to_end(&mut got).await.unwrap();
+                let mut received = Vec::new();
+                leader.read_to_end(&mut received).await.unwrap();
                 leader.write_all(b"done").await.unwrap();
                 drop(leader);
-                got
+                received
             }
         );
         let () = sent;
-        assert_eq!(got, payload);
+        assert_eq!(received, payload);
         let mut response = Vec::new();
         client.read_to_end(&mut response).await.unwrap();
         assert_eq!(response, b"done");

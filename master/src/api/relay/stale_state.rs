@@ -45,7 +45,7 @@ mod tests {
         });
         let mut states: Vec<_> = states.collect();
         states.sort();
-        let (mine, remote) = (TaskState::Killed, TaskState::Running);
-        assert_eq!(states, [("/elsewhere".into(), remote), ("/mine".into(), mine)]);
+        let (local_state, remote) = (TaskState::Killed, TaskState::Running);
+        assert_eq!(states, [("/elsewhere".into(), remote), ("/mine".into(), local_state)]);
     }
 }

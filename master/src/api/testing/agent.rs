@@ -40,11 +40,11 @@ impl Agents {
             (bind_endpoint(&ca, NodeRole::Master), bind_endpoint(&ca, NodeRole::Agent));
         let at = master.local_addr().unwrap();
         let (dialled, link) = tokio::join!(agent.connect(at, Alpn::Agent, None), master.accept());
-        let (loaded, loads) = mpsc::unbounded_channel();
+        let (loaded, loaded_rx) = mpsc::unbounded_channel();
         let agents = Agents {
             link,
             _endpoints: vec![master, agent],
-            loads: Some(tokio::sync::Mutex::new(loads)),
+            loads: Some(tokio::sync::Mutex::new(loaded_rx)),
             ..Agents::default()
         };
         let (dialled, requests, unfollowed) =
@@ -81,7 +81,7 @@ impl OpenStream for Agents {
             write_frame(&mut send, &request).await.unwrap();
             match read_frame(&mut receive).await.unwrap().unwrap() {
                 StreamReply::Ready => Ok(AgentStream { send, receive }),
-                StreamReply::NotFound(what) => Err(StreamError::NotFound(what)),
+                StreamReply::NotFound(message) => Err(StreamError::NotFound(message)),
                 StreamReply::Failed(why) => Err(StreamError::Failed(why)),
             }
         })
@@ -164,9 +164,9 @@ async fn handle_stream(
                 busy_ms: 500,
                 memory_bytes: 1 << 20,
             };
-            let measured = UsageReport { tasks: vec![task], ..UsageReport::default() };
+            let report = UsageReport { tasks: vec![task], ..UsageReport::default() };
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
-            write_frame(&mut send, &measured).await.unwrap();
+            write_frame(&mut send, &report).await.unwrap();
         }
         StreamRequest::Usage { .. } => {
             let step = UsageStep { cpu_milli: 250, ..UsageStep::default() };

@@ -73,7 +73,7 @@ impl Masters for FakeMasters {
 impl ReadGate for FakeMasters {
     fn read_barrier(&self) -> ReadFuture<'_> {
         self.reads.fetch_add(1, Ordering::SeqCst);
-        let found = self.closed.lock().unwrap().clone();
-        Box::pin(async move { found.map_or(Ok(()), Err) })
+        let error = self.closed.lock().unwrap().clone();
+        Box::pin(async move { error.map_or(Ok(()), Err) })
     }
 }

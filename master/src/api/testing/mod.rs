@@ -210,7 +210,7 @@ impl Node {
         let key = NodeKey::generate().unwrap();
         let vault = Arc::new(Vault::new(&key, store.clone(), memory.clone()));
         let members = MembershipFixture::new(&key, &store, memory.clone(), &vault, !setup.follows);
-        let verdict = watch::Sender::new(None);
+        let dismissal = watch::Sender::new(None);
         let api = Api {
             node_id: NodeId::new("0a".repeat(32)),
             store: store.clone(),
@@ -235,12 +235,12 @@ impl Node {
             administration: Some(members.administration),
             roster: Some(members.roster),
             callers: Arc::default(),
-            dismissal: verdict.subscribe(),
+            dismissal: dismissal.subscribe(),
         };
         let stop = CancellationToken::new();
         tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone()));
         let socket = config.socket.clone();
-        let served = tokio::spawn({
+        let server = tokio::spawn({
             let stop = stop.clone();
             async move { serve(api, config, listeners, relayed, stop).await.unwrap() }
         });
@@ -258,10 +258,10 @@ impl Node {
             step_downs: abdicated,
             agents,
             masters: wire,
-            verdict,
+            verdict: dismissal,
             relay,
             stop,
-            served,
+            served: server,
             _directory,
         }
     }

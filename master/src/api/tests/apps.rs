@@ -103,12 +103,12 @@ async fn app_lifecycle() {
     let old = node.get(&format!("/v2/apps/g/a/versions/{first}")).await.json();
     assert_eq!((&old["instances"], &old["id"]), (&json!(1), &json!("/g/a")));
 
-    let back = format!(r#"{{"version":"{first}"}}"#);
-    let back = node.request("PUT", "/v2/apps/g/a?force=true", &back).await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let rollback = format!(r#"{{"version":"{first}"}}"#);
+    let rollback = node.request("PUT", "/v2/apps/g/a?force=true", &rollback).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     let app = node.get("/v2/apps/g/a").await.json()["app"].clone();
     assert_eq!((&app["instances"], app["cpus"].as_f64()), (&json!(1), Some(0.5)));
-    assert_eq!(app["version"], back.json()["version"], "a new version, with the old content");
+    assert_eq!(app["version"], rollback.json()["version"], "a new version, with the old content");
 
     let restarted = node.request("POST", "/v2/apps/g/a/restart?force=true", "").await;
     assert_eq!(restarted.status, 200, "{}", restarted.text);
@@ -186,11 +186,11 @@ async fn lists_are_filtered_and_embed() {
         ("/v2/apps/g/*", "*", "/g/h/cache /g/web-db"),
         ("/v2/apps/*", "*", "/g/h/cache /g/web-db /web"),
     ];
-    for (path, key, want) in rows {
+    for (path, key, expected) in rows {
         let list = node.get(path).await.json();
         let ids: Vec<&str> =
             list[key].as_array().unwrap().iter().map(|a| a["id"].as_str().unwrap()).collect();
-        assert_eq!(ids.join(" "), want, "{path}");
+        assert_eq!(ids.join(" "), expected, "{path}");
     }
     let listed = node.get("/v2/apps?label=tier").await.json()["apps"][0].clone();
     assert_eq!((&listed["tasksRunning"], listed.get("tasks")), (&json!(1), None));
@@ -216,7 +216,7 @@ async fn rejected_requests_change_nothing() {
     let node = Node::start().await;
     node.edit(|state| state::add_app(state, "/a", 1));
     let before = node.store.read(Clone::clone);
-    let long = format!(r#"{{"id":"{}","cmd":"sleep 1"}}"#, "x".repeat(10_000));
+    let long_id_body = format!(r#"{{"id":"{}","cmd":"sleep 1"}}"#, "x".repeat(10_000));
     let missing = r#"{"message":"App '/x' does not exist"}"#;
     let rows: [(&str, &str, &str, u16, &str); 17] = [
         ("POST", "/v2/apps", "{", 400, r#"{"message":"Invalid JSON","details":"#),
@@ -251,7 +251,7 @@ async fn rejected_requests_change_nothing() {
         (
             "POST",
             "/v2/apps",
-            &long,
+            &long_id_body,
             422,
             r#"{"message":"Object is not valid","details":[{"path":"/id","#,
         ),
@@ -353,9 +353,9 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     let stopped = node.request("DELETE", &format!("/v2/deployments/{id}?force=true"), "").await;
     assert_eq!((stopped.status, stopped.text.as_str()), (202, ""));
     assert_eq!(node.get("/v2/apps/b").await.status, 200, "what was started stays");
-    let again = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    let repeated = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     let text = format!(r#"{{"message":"DeploymentPlan {id} does not exist"}}"#);
-    assert_eq!((again.status, again.text), (404, text));
+    assert_eq!((repeated.status, repeated.text), (404, text));
 
     let created = node.request("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
     let id = created.header("marathon-deployment-id").to_string();

@@ -64,8 +64,9 @@ async fn a_drain_is_started_and_cancelled() {
     });
     let view = node.get(PATH).await.json();
     let message = messages(&view)[1];
-    let short = "cannot migrate: no other agent can run it: node2: cpus: needs 1, 0.05 free";
-    assert!(!message.0 && message.1.starts_with(short), "{message:?}");
+    let expected_prefix =
+        "cannot migrate: no other agent can run it: node2: cpus: needs 1, 0.05 free";
+    assert!(!message.0 && message.1.starts_with(expected_prefix), "{message:?}");
     node.edit(|all| {
         let big = Resources { cpus_milli: 4000, ..other().total };
         let ports = vec![PortRange { begin: 31000, end: 32000 }];

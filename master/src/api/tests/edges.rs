@@ -106,8 +106,8 @@ async fn a_body_of_100_mb_gets_a_413_response() {
         format!(r#"{{"message":"the request body exceeds the limit of {BODY_BYTES_MAX} bytes"}}"#);
     // The body is sent with Content-Length, then chunked, then announced with `Expect`.
     let length = (100 << 20).to_string();
-    let announced = [("Content-Length", length.as_str())];
-    for headers in [&announced[..], &[]] {
+    let content_length = [("Content-Length", length.as_str())];
+    for headers in [&content_length[..], &[]] {
         let chunk = Bytes::from(vec![b'x'; 1 << 20]);
         let body =
             futures_util::stream::iter((0..100).map(move |_| Ok::<_, String>(chunk.clone())));

@@ -120,14 +120,14 @@ async fn app_creation_emits_events_in_order() {
     assert_eq!((kind.as_str(), &failed["groupId"]), ("group_change_failed", &"/g".into()));
     assert!(failed["reason"].as_str().unwrap().contains("already exists"), "{failed}");
     assert_eq!(node.request("DELETE", "/v2/apps/g/web", "").await.status, 200);
-    let want = [
+    let expected = [
         "deployment_step_failure",
         "deployment_failed",
         "app_terminated_event",
         "group_change_success",
         "deployment_info",
     ];
-    assert_eq!(reader.kinds(5).await, want);
+    assert_eq!(reader.kinds(5).await, expected);
     assert_eq!(node.request("PUT", "/v2/apps/x", r#"{"cmd":"sleep 1"}"#).await.status, 201);
     let (kind, post) = reader.frame().await;
     assert_eq!((kind.as_str(), &post["uri"]), ("api_post_event", &"/v2/apps/x".into()));
@@ -186,18 +186,18 @@ async fn a_slow_client_is_disconnected() {
         tokio::task::yield_now().await;
     }
     assert_eq!(reader.frame().await.0, "event_stream_detached");
-    let mut got = Vec::new();
-    let _ = slow.read_to_end(&mut got).await;
-    assert!(got.starts_with(b"HTTP/1.1 200 OK\r\n"));
-    assert!(!got.ends_with(b"\r\n0\r\n\r\n"), "the stream looks whole");
+    let mut received = Vec::new();
+    let _ = slow.read_to_end(&mut received).await;
+    assert!(received.starts_with(b"HTTP/1.1 200 OK\r\n"));
+    assert!(!received.ends_with(b"\r\n0\r\n\r\n"), "the stream looks whole");
 }
 
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
     let node = Node::start().await;
-    let cut = CancellationToken::new;
+    let new_token = CancellationToken::new;
     let mut streams: Vec<_> = (0..STREAMS_MAX)
-        .map(|_| node.hub.attach("a".into(), EventFilter::default(), cut()).unwrap())
+        .map(|_| node.hub.attach("a".into(), EventFilter::default(), new_token()).unwrap())
         .collect();
     let response = node.tcp().await.request("GET", "/v2/events", STREAM, "").await;
     assert_eq!((response.status, response.header("retry-after")), (503, "1"));
@@ -240,10 +240,10 @@ async fn callbacks_are_subscribed_and_listed() {
         );
         assert_eq!(listed().await, r#"{"callbackUrls":[]}"#);
     }
-    for bad in ["", "?callbackUrl=", "?callbackUrl=https://x/", "?callbackUrl=nonsense"] {
-        let response = node.request("POST", &format!("{path}{bad}"), "").await;
-        assert_eq!(response.status, 422, "{bad}");
-        assert!(response.json()["message"].as_str().unwrap().contains("callbackUrl"), "{bad}");
+    for invalid in ["", "?callbackUrl=", "?callbackUrl=https://x/", "?callbackUrl=nonsense"] {
+        let response = node.request("POST", &format!("{path}{invalid}"), "").await;
+        assert_eq!(response.status, 422, "{invalid}");
+        assert!(response.json()["message"].as_str().unwrap().contains("callbackUrl"), "{invalid}");
     }
     for number in 0..bramble_core::state_machine::CALLBACKS_MAX {
         let response =

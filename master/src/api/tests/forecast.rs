@@ -59,17 +59,17 @@ async fn why_reports_missing_resources() {
 #[tokio::test]
 async fn a_dry_run_proposes_nothing() {
     let node = node().await;
-    let fits = json!({ "id": "new", "cmd": "true", "cpus": 0.25, "mem": 1, "instances": 2, "portDefinitions": [] });
-    let response = node.request("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
+    let app = json!({ "id": "new", "cmd": "true", "cpus": 0.25, "mem": 1, "instances": 2, "portDefinitions": [] });
+    let response = node.request("POST", "/v2/apps?dryRun=true", &app.to_string()).await;
     assert_eq!(response.status, 200, "{}", response.text);
     let placed = json!([{ "agentId": AGENT, "host": "node1", "instances": 2 }]);
     assert_eq!(
         (&response.json()["placements"], &response.json()["unplaced"]),
         (&placed, &0.into())
     );
-    let more = node.request("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
-    assert_eq!((&more["wanted"], &more["unplaced"]), (&2.into(), &2.into()));
-    assert_eq!(more["agents"][0]["reasons"], json!([reason()]));
+    let scaled = node.request("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
+    assert_eq!((&scaled["wanted"], &scaled["unplaced"]), (&2.into(), &2.into()));
+    assert_eq!(scaled["agents"][0]["reasons"], json!([reason()]));
     let duplicate = json!({ "id": "big", "cmd": "true" }).to_string();
     assert_eq!(node.request("POST", "/v2/apps?dryRun=true", &duplicate).await.status, 409);
     assert_eq!(node.request("POST", "/v2/apps?dryRun=true", "{}").await.status, 422);

@@ -63,13 +63,13 @@ async fn group_lifecycle() {
     let ids: Vec<&str> = list.as_array().unwrap().iter().filter_map(|a| a["id"].as_str()).collect();
     assert_eq!(ids, ["/g/a", "/g/h/b", "/g/i/c"]);
 
-    let same = put(&node, "/v2/groups/g", body).await;
-    assert_eq!(same.status, 200, "what changes nothing is not locked: {}", same.text);
+    let unchanged = put(&node, "/v2/groups/g", body).await;
+    assert_eq!(unchanged.status, 200, "what changes nothing is not locked: {}", unchanged.text);
     assert_eq!(node.get("/v2/groups/g").await.json()["version"], first.as_str());
-    let again = post(&node, "/v2/groups", json!({ "id": "/g" })).await;
-    assert_eq!(again.status, 409);
+    let duplicate = post(&node, "/v2/groups", json!({ "id": "/g" })).await;
+    assert_eq!(duplicate.status, 409);
     let message = "Group /g is already created. Use PUT to change this group.";
-    assert_eq!(again.json()["message"], message);
+    assert_eq!(duplicate.json()["message"], message);
     let onto_app = post(&node, "/v2/groups/g", json!({ "id": "a" })).await;
     assert_eq!(onto_app.status, 422);
     assert_eq!(onto_app.json()["message"], "An app with the path /g/a already exists.");
@@ -91,8 +91,8 @@ async fn group_lifecycle() {
     assert_eq!(app_deleted.status, 200);
     assert_eq!(node.get("/v2/groups/g/i").await.status, 200, "empty groups stay");
     clear_deployments(&node);
-    let back = put(&node, "/v2/groups/g", json!({ "version": first })).await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let rollback = put(&node, "/v2/groups/g", json!({ "version": first })).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert_eq!(app_ids(&node).await, ["/g/a", "/g/h/b", "/g/i/c"]);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["instances"], 2);
 
@@ -293,8 +293,8 @@ async fn a_rollback_also_restores_groups() {
     let created = put(&node, "/v2/groups/g", body).await;
     assert_eq!(created.status, 200, "{}", created.text);
     let id = created.json()["deploymentId"].as_str().unwrap().to_string();
-    let back = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let rollback = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert_eq!(app_ids(&node).await, ["/g/a"]);
     let group = node.get("/v2/groups/g").await.json();
     assert_eq!((&group["dependencies"], &group["groups"]), (&json!(["/x"]), &json!([])));
@@ -306,8 +306,8 @@ async fn a_rollback_also_restores_groups() {
     let second = node.request("PUT", "/v2/apps/n/two", r#"{"cmd":"sleep 1"}"#).await;
     assert_eq!(second.status, 201, "{}", second.text);
     let id = first.json()["deploymentId"].as_str().unwrap().to_string();
-    let back = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let rollback = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert_eq!(app_ids(&node).await, ["/g/a", "/n/two"]);
 }
 
@@ -351,8 +351,8 @@ async fn third_party_definitions_deploy() {
         assert_eq!(app_ids(&node).await, ids);
         // Repeating the request changes nothing, so the running deployment does not block it.
         let repeat = if method == "POST" { "PUT" } else { method };
-        let again = node.request(repeat, path, body).await;
-        assert_eq!(again.status, 200, "{}", again.text);
+        let repeated = node.request(repeat, path, body).await;
+        assert_eq!(repeated.status, 200, "{}", repeated.text);
         assert_eq!(node.get("/v2/deployments").await.json().as_array().map(Vec::len), Some(1));
     }
 }
@@ -393,9 +393,9 @@ async fn a_relative_id_in_the_body_names_a_subgroup() {
 #[tokio::test]
 async fn groups_accept_any_content_type() {
     let node = node_with(json!({"id": "/g", "apps": [app("a")]})).await;
-    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let form_headers = [("Content-Type", "application/x-www-form-urlencoded")];
     let mut curl = node.tcp().await;
-    let scaled = curl.request("PUT", "/v2/groups/g", &form, r#"{"scaleBy":2}"#).await;
+    let scaled = curl.request("PUT", "/v2/groups/g", &form_headers, r#"{"scaleBy":2}"#).await;
     assert_eq!(scaled.status, 200, "{}", scaled.text);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["instances"], 4);
 }

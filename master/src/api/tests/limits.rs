@@ -13,12 +13,12 @@ async fn node() -> Node {
 #[tokio::test]
 async fn definitions_that_could_never_work_are_rejected() {
     let node = node().await;
-    let many: serde_json::Map<_, _> =
+    let large_env: serde_json::Map<_, _> =
         (0..22).map(|n| (format!("V{n}"), json!("x".repeat(100_000)))).collect();
     for (field, value, expected) in [
         ("env", json!({"BIG": "x".repeat(140_000)}), ["/env/BIG", "128 KiB"]),
         ("cmd", json!("x".repeat(140_000)), ["/cmd", "128 KiB"]),
-        ("env", Value::Object(many), ["together", "2 MiB"]),
+        ("env", Value::Object(large_env), ["together", "2 MiB"]),
         ("labels", json!({"HAPROXY_0_VHOST": "https://shop.test/"}), ["VHOST", "without a scheme"]),
         (
             "labels",

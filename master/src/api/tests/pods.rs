@@ -214,11 +214,11 @@ async fn pod_status_reflects_container_states() {
 #[tokio::test]
 async fn individual_instances_are_killed() {
     let node = Node::start().await;
-    let mut two = pod("pair");
-    two["scaling"]["instances"] = json!(2);
-    two["containers"][0]["endpoints"] = json!([]);
-    two["containers"][0]["healthCheck"] = Value::Null;
-    post(&node, &two).await;
+    let mut definition = pod("pair");
+    definition["scaling"]["instances"] = json!(2);
+    definition["containers"][0]["endpoints"] = json!([]);
+    definition["containers"][0]["healthCheck"] = Value::Null;
+    post(&node, &definition).await;
     node.edit(|state| {
         state::pod_running(state, "/pair", "a");
         state::pod_running(state, "/pair", "b");
@@ -233,8 +233,8 @@ async fn individual_instances_are_killed() {
         (&killed["state"]["goal"], &killed["agentInfo"]["host"]),
         (&json!("Running"), &json!("node1"))
     );
-    let many = node.request("DELETE", path, r#"["pair.instance-b","pair.instance-x"]"#).await;
-    assert_eq!(many.json().as_array().unwrap().len(), 1);
+    let batch_kill = node.request("DELETE", path, r#"["pair.instance-b","pair.instance-x"]"#).await;
+    assert_eq!(batch_kill.json().as_array().unwrap().len(), 1);
     let goals: Vec<Goal> =
         node.store.read(|state| state.instances.values().map(|i| i.goal).collect());
     assert_eq!(goals, [Goal::Decommissioned; 2]);
@@ -336,17 +336,17 @@ async fn a_dry_run_reports_placement_and_changes_nothing() {
 #[tokio::test]
 async fn all_validation_errors_are_reported_together() {
     let node = Node::start().await;
-    let mut wrong = pod("Pair");
-    wrong["containers"][0]["endpoints"][0]["containerPort"] = Value::Null;
-    wrong["containers"][1]["name"] = json!("web");
-    wrong["containers"][1]["volumeMounts"] = json!([{"name": "v", "mountPath": "x"}]);
-    wrong["scheduling"] = json!({"upgrade": {"minimumHealthCapacity": 2}});
-    let response = post(&node, &wrong).await;
+    let mut invalid = pod("Pair");
+    invalid["containers"][0]["endpoints"][0]["containerPort"] = Value::Null;
+    invalid["containers"][1]["name"] = json!("web");
+    invalid["containers"][1]["volumeMounts"] = json!([{"name": "v", "mountPath": "x"}]);
+    invalid["scheduling"] = json!({"upgrade": {"minimumHealthCapacity": 2}});
+    let response = post(&node, &invalid).await;
     assert_eq!(response.status, 422);
     // The id is checked first, because the other checks depend on it.
     assert_eq!(response.json()["details"][0]["path"], "/id");
-    wrong["id"] = json!("pair");
-    let response = post(&node, &wrong).await.json();
+    invalid["id"] = json!("pair");
+    let response = post(&node, &invalid).await.json();
     assert_eq!(response["message"], "Object is not valid");
     let paths: Vec<&str> =
         response["details"].as_array().unwrap().iter().filter_map(|d| d["path"].as_str()).collect();
@@ -357,12 +357,12 @@ async fn all_validation_errors_are_reported_together() {
         "/containers(1)/volumeMounts(0)/name",
     ];
     assert_eq!(paths, expected);
-    let bare = post(&node, &json!({})).await.json();
-    let missing = |at: usize| bare["details"][at]["path"].clone();
+    let errors = post(&node, &json!({})).await.json();
+    let missing = |at: usize| errors["details"][at]["path"].clone();
     assert_eq!([missing(0), missing(1)], ["/containers", "/id"]);
     // Mounts that would hide each other, the root, or the container's output files.
-    wrong = pod("pair");
-    wrong["volumes"] = json!([{"name": "v"}]);
+    invalid = pod("pair");
+    invalid["volumes"] = json!([{"name": "v"}]);
     for (paths, at) in [
         (vec!["x", "./x/"], "/containers(1)/volumeMounts"),
         (vec!["/"], "/containers(1)/volumeMounts(0)/mountPath"),
@@ -370,8 +370,8 @@ async fn all_validation_errors_are_reported_together() {
     ] {
         let mounts: Vec<Value> =
             paths.iter().map(|path| json!({"name": "v", "mountPath": path})).collect();
-        wrong["containers"][1]["volumeMounts"] = json!(mounts);
-        let response = post(&node, &wrong).await;
+        invalid["containers"][1]["volumeMounts"] = json!(mounts);
+        let response = post(&node, &invalid).await;
         assert_eq!(response.status, 422, "{paths:?}");
         assert_eq!(response.json()["details"][0]["path"], at, "{paths:?}");
     }
@@ -406,8 +406,8 @@ async fn group_updates_do_not_change_pods() {
         json!({"id": "/g", "scaleBy": 3}),
     ];
     for body in bodies {
-        let put = send("PUT", "/v2/groups", body).await;
-        assert_eq!(put.status, 200, "{}", put.text);
+        let updated = send("PUT", "/v2/groups", body).await;
+        assert_eq!(updated.status, 200, "{}", updated.text);
         assert_eq!(ids(&node.get("/v2/pods").await.json()), ["/g/h/r", "/g/p"]);
     }
     assert_eq!(node.get("/v2/pods/g/p").await.json()["scaling"]["instances"], 1);

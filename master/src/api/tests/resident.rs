@@ -72,8 +72,8 @@ async fn a_kill_keeps_the_volumes_and_a_wipe_does_not() {
     assert_eq!(wiped.json()["tasks"].as_array().map(Vec::len), Some(1));
     // The running instance is removed once its task has exited.
     assert_eq!((goals(&node), released_volume_count(&node)), (vec![Goal::Decommissioned], 1));
-    let both = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&scale=true", "").await;
-    assert_eq!(both.status, 400);
+    let wipe_and_scale = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&scale=true", "").await;
+    assert_eq!(wipe_and_scale.status, 400);
 }
 
 #[tokio::test]
@@ -107,10 +107,10 @@ async fn reserved_resources_cannot_change() {
         (json!({"container": {"type": "MESOS"}}), "/container/volumes", "can not be changed!"),
     ];
     for (change, path, message) in rows {
-        let mut listed = change.clone();
-        listed["id"] = "/db".into();
-        let group = json!({"apps": [whole(&listed)]}).to_string();
-        let list = json!([listed]).to_string();
+        let mut with_id = change.clone();
+        with_id["id"] = "/db".into();
+        let group = json!({"apps": [whole(&with_id)]}).to_string();
+        let list = json!([with_id]).to_string();
         let requests = [
             ("PUT", "/v2/apps/db?force=true", change.to_string(), path.to_string()),
             ("PATCH", "/v2/apps/db?force=true", change.to_string(), path.to_string()),
@@ -150,11 +150,11 @@ async fn rolling_back_to_a_version_without_the_volumes_is_rejected() {
     let node = Node::start().await;
     let stateless =
         node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
-    let with =
+    let with_volumes =
         node.request("PUT", "/v2/apps/db?force=true", &DB.replace("\"cpus\":0.1,", "")).await;
-    assert_eq!(with.status, 200, "{}", with.text);
-    let back = json!({"version": stateless["version"]}).to_string();
-    let rejected = node.request("PUT", "/v2/apps/db?force=true", &back).await;
+    assert_eq!(with_volumes.status, 200, "{}", with_volumes.text);
+    let rollback = json!({"version": stateless["version"]}).to_string();
+    let rejected = node.request("PUT", "/v2/apps/db?force=true", &rollback).await;
     assert_eq!(rejected.status, 422, "{}", rejected.text);
     assert_eq!(rejected.json()["details"][0]["path"], "/container/volumes");
 }
@@ -194,9 +194,9 @@ async fn volumes_are_listed_and_released_by_id() {
         };
         list.as_array().unwrap().iter().map(row).collect()
     };
-    let (used, two) =
+    let (used, retained) =
         ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
-    assert_eq!(rows(&node).await, [used, two, "old#data#9 - node1 leftOver 0 7"]);
+    assert_eq!(rows(&node).await, [used, retained, "old#data#9 - node1 leftOver 0 7"]);
     for (id, status) in [("db%23data%231", 409), ("db%23data%232", 200), ("old%23data%239", 200)] {
         let response = node.request("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;
         assert_eq!(response.status, status, "{id}: {}", response.text);

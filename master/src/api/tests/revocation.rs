@@ -74,13 +74,13 @@ async fn open_streams(
     streams
 }
 
-async fn revoke(node: &Node, how: &str, token: &str) {
-    let (user, none) = ("/v1/bramble/users/joe", Value::Null);
-    let response = match how {
-        "remove user" => root(node, "DELETE", user, &none).await,
+async fn revoke(node: &Node, method: &str, token: &str) {
+    let (user, no_body) = ("/v1/bramble/users/joe", Value::Null);
+    let response = match method {
+        "remove user" => root(node, "DELETE", user, &no_body).await,
         "demote" => root(node, "PUT", user, &json!({"rights": {"/other": "view"}})).await,
         "change password" => root(node, "PUT", user, &json!({"password": "other-password"})).await,
-        "remove token" => root(node, "DELETE", &format!("{user}/tokens/{token}"), &none).await,
+        "remove token" => root(node, "DELETE", &format!("{user}/tokens/{token}"), &no_body).await,
         _ => {
             return node.edit(|state| {
                 let tokens = &mut state.users.get_mut("joe").expect("exists").tokens;
@@ -88,7 +88,7 @@ async fn revoke(node: &Node, how: &str, token: &str) {
             });
         }
     };
-    assert!(response.status < 300, "{how}: {response:?}");
+    assert!(response.status < 300, "{method}: {response:?}");
 }
 
 #[tokio::test]
@@ -100,8 +100,9 @@ async fn every_stream_ends_when_its_credential_is_revoked() {
         ("login", &["remove user", "demote", "change password", "remove token", "expire"]),
         ("cookie", &["remove user", "demote", "change password", "remove token", "expire"]),
     ];
-    let cases = table.iter().flat_map(|(kind, ways)| ways.iter().map(move |how| (*kind, *how)));
-    join_all(cases.map(async |(kind, how)| {
+    let cases =
+        table.iter().flat_map(|(kind, ways)| ways.iter().map(move |method| (*kind, *method)));
+    join_all(cases.map(async |(kind, method)| {
         let node = node().await;
         let password = add_user(&node, "joe", "operate").await;
         add_user(&node, "ann", "operate").await;
@@ -117,16 +118,18 @@ async fn every_stream_ends_when_its_credential_is_revoked() {
             "cookie" => ("Cookie", format!("bramble-session={token}")),
             _ => ("Authorization", format!("Bearer {token}")),
         };
-        let other = format!("Bearer {}", add_token(&node, "ann", "ci").await);
-        let unaffected = open_streams(&node, ("Authorization", &other)).await;
+        let other_auth = format!("Bearer {}", add_token(&node, "ann", "ci").await);
+        let unaffected = open_streams(&node, ("Authorization", &other_auth)).await;
         let streams = open_streams(&node, (header, &value)).await;
-        revoke(&node, how, name).await;
+        revoke(&node, method, name).await;
         for (path, stream) in streams {
             let result = timeout(Duration::from_secs(120), stream).await;
-            result.unwrap_or_else(|_| panic!("{kind}, {how}: {path} stays open")).expect("reads");
+            result
+                .unwrap_or_else(|_| panic!("{kind}, {method}: {path} stays open"))
+                .expect("reads");
         }
         for (path, stream) in unaffected {
-            assert!(!stream.is_finished(), "{kind}, {how}: another user's {path} ended");
+            assert!(!stream.is_finished(), "{kind}, {method}: another user's {path} ended");
         }
     }))
     .await;
@@ -203,8 +206,8 @@ async fn the_last_administrator_and_the_ca_are_protected() {
             "{response:?}"
         );
     }
-    let again = r#"{"create":true,"password":"other-password","grant":{"/":"view"}}"#;
-    let response = with(&node, &admin, "PUT", "/v1/bramble/users/joe", again).await;
+    let duplicate = r#"{"create":true,"password":"other-password","grant":{"/":"view"}}"#;
+    let response = with(&node, &admin, "PUT", "/v1/bramble/users/joe", duplicate).await;
     assert!(response.text.contains("already exists"), "{response:?}");
 
     let ca = "/v1/bramble/secrets/https-authority";

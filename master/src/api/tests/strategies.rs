@@ -33,10 +33,10 @@ async fn settle(node: &Node) {
         // The agents follow their assignments.
         node.edit(|state| {
             state.instances.retain(|_, i| i.goal == Goal::Running);
-            let some = state.instances.values().find_map(|i| i.task.clone()).unwrap();
+            let template = state.instances.values().find_map(|i| i.task.clone()).unwrap();
             for instance in state.instances.values_mut().filter(|i| i.task.is_none()) {
                 let id = instance.id.task(1);
-                instance.task = Some(Task { id, ports: vec![], ..some.clone() });
+                instance.task = Some(Task { id, ports: vec![], ..template.clone() });
             }
         });
     }
@@ -52,9 +52,9 @@ async fn start_rollout(labels: Value) -> (Node, String) {
         state::running(all, "/a", "2");
     });
     let body = json!({ "cmd": "sleep 2", "labels": labels }).to_string();
-    let put = node.request("PUT", "/v2/apps/a", &body).await;
-    assert_eq!(put.status, 200, "{}", put.text);
-    let id = put.json()["deploymentId"].as_str().unwrap().to_string();
+    let response = node.request("PUT", "/v2/apps/a", &body).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    let id = response.json()["deploymentId"].as_str().unwrap().to_string();
     (node, id)
 }
 
@@ -133,14 +133,14 @@ async fn a_withdrawal_is_reported_with_its_reason() {
     settle(&node).await;
     let withdrawn = post_action(&node, &id, "withdraw").await;
     assert_eq!(withdrawn.status, 200, "{}", withdrawn.text);
-    let back = withdrawn.json()["deploymentId"].as_str().unwrap().to_string();
-    assert_ne!(back, id);
+    let rollback_id = withdrawn.json()["deploymentId"].as_str().unwrap().to_string();
+    assert_ne!(rollback_id, id);
     let all = shown(&node).await;
-    assert_eq!((&all[0]["id"], &all[0]["waiting"]), (&json!(back), &json!(false)));
+    assert_eq!((&all[0]["id"], &all[0]["waiting"]), (&json!(rollback_id), &json!(false)));
     let reason = "The deployment was withdrawn";
     assert_eq!(all[0]["undoes"], json!({ "deploymentId": id, "reason": reason }));
     // The rollback is not a canary deployment itself.
-    let rejected = post_action(&node, &back, "withdraw").await;
+    let rejected = post_action(&node, &rollback_id, "withdraw").await;
     assert_eq!(rejected.status, 409, "{}", rejected.text);
     assert!(rejected.text.contains("not a canary or blue/green deployment"), "{}", rejected.text);
     let app = node.get("/v2/apps/a").await.json()["app"].clone();
@@ -156,12 +156,13 @@ async fn a_withdrawal_is_reported_with_its_reason() {
 #[tokio::test]
 async fn invalid_rollout_labels_are_rejected_by_name() {
     let node = Node::start().await;
-    let single = json!({ "MARATHON_SINGLE_INSTANCE_APP": "true", "BRAMBLE_BLUEGREEN": "true" });
+    let single_instance =
+        json!({ "MARATHON_SINGLE_INSTANCE_APP": "true", "BRAMBLE_BLUEGREEN": "true" });
     let rows = [
         (json!({ "BRAMBLE_ROLLBACK_AFTER": "soon" }), "/labels/BRAMBLE_ROLLBACK_AFTER", "60s"),
         (json!({ "BRAMBLE_CANARY": "0%" }), "/labels/BRAMBLE_CANARY", "10% or 2"),
         (json!({ "BRAMBLE_BLUEGREEN": "blue" }), "/labels/BRAMBLE_BLUEGREEN", "true or false"),
-        (single, "/labels/BRAMBLE_BLUEGREEN", "second instance"),
+        (single_instance, "/labels/BRAMBLE_BLUEGREEN", "second instance"),
     ];
     for (labels, path, message) in rows {
         let body = json!({ "id": "a", "cmd": "x y", "labels": labels,

@@ -38,7 +38,7 @@ async fn logs_come_from_the_tasks_agent() {
         assert_eq!(logs.header("content-type"), "text/plain; charset=utf-8");
     }
     let requests = node.agents.requests.lock().unwrap().clone();
-    let want = StreamRequest::Logs {
+    let expected = StreamRequest::Logs {
         since: None,
         timestamps: false,
         task_id: bramble_core::model::TaskId::new(TASK),
@@ -46,7 +46,7 @@ async fn logs_come_from_the_tasks_agent() {
         follow: false,
         tail_lines: Some(5),
     };
-    assert_eq!(requests, vec![want; 4]);
+    assert_eq!(requests, vec![expected; 4]);
 }
 
 #[tokio::test]
@@ -125,14 +125,14 @@ async fn exec_relays_frames_both_ways() {
         assert_eq!(last_frame, None);
     }
     let requests = node.agents.requests.lock().unwrap().clone();
-    let want = StreamRequest::Exec {
+    let expected = StreamRequest::Exec {
         task_id: bramble_core::model::TaskId::new(TASK),
         command: ["sh", "-c", "echo hi"].map(str::to_string).to_vec(),
         tty: true,
         rows: 50,
         columns: 80,
     };
-    assert_eq!(requests, vec![want; 2]);
+    assert_eq!(requests, vec![expected; 2]);
 }
 
 #[tokio::test]
@@ -141,13 +141,13 @@ async fn unread_input_does_not_lose_command_output() {
     for mut client in [node.tcp().await, node.unix().await] {
         let response = client.open("POST", "/v1/bramble/tasks/a/exec?arg=x", &UPGRADE, "").await;
         let stream = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
-        let (mut down, mut up) = tokio::io::split(stream);
+        let (mut down, mut writer) = tokio::io::split(stream);
         let typing = tokio::spawn(async move {
-            write_frame(&mut up, &ExecInput::Stdin(UNREAD.to_vec())).await.unwrap();
-            let more = ExecInput::Stdin(vec![b'y'; 1 << 14]);
+            write_frame(&mut writer, &ExecInput::Stdin(UNREAD.to_vec())).await.unwrap();
+            let chunk = ExecInput::Stdin(vec![b'y'; 1 << 14]);
             // Far more than all buffers between client and agent hold.
             for _ in 0..512 {
-                write_frame(&mut up, &more).await.unwrap();
+                write_frame(&mut writer, &chunk).await.unwrap();
             }
             std::future::pending::<()>().await;
         });
@@ -214,9 +214,9 @@ async fn load(client: &mut Client, path: &str, archive: Body) -> Vec<LoadLine> {
 }
 
 fn archive(first: &'static [u8], mebibytes: usize) -> Body {
-    let rest = Bytes::from(vec![b'x'; 1 << 20]);
+    let padding = Bytes::from(vec![b'x'; 1 << 20]);
     let chunks = std::iter::once(Bytes::from_static(first))
-        .chain(std::iter::repeat_n(rest, mebibytes))
+        .chain(std::iter::repeat_n(padding, mebibytes))
         .map(Ok::<_, String>);
     Body::from_stream(futures_util::stream::iter(chunks))
 }

@@ -30,7 +30,7 @@ async fn every_response_carries_the_common_headers() {
     for path in ["/v2/apps", "/ping", "/nowhere"] {
         let response = node.get(path).await;
         let leader = format!("http://node1:{}", node.http.port());
-        for (name, want) in [
+        for (name, expected) in [
             ("x-marathon-leader", leader.as_str()),
             ("x-frame-options", "DENY"),
             ("x-xss-protection", "1; mode=block"),
@@ -38,7 +38,7 @@ async fn every_response_carries_the_common_headers() {
             ("pragma", "no-cache"),
             ("expires", "0"),
         ] {
-            assert_eq!(response.header(name), want, "{path} {name}");
+            assert_eq!(response.header(name), expected, "{path} {name}");
         }
     }
 }

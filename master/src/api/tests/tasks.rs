@@ -63,12 +63,12 @@ async fn lists_in_json_and_text() {
     assert_eq!(node.get("/v2/apps/nope/tasks").await.status, 404);
 
     let web = "g_web\t10001\tnode1:31000\tnode1:31000\t\ng_web\t10002\t\n";
-    for (path, want) in
+    for (path, expected) in
         [("/v2/tasks", format!("{web}idle\t \t\n")), ("/v2/apps/g/web/tasks", web.to_string())]
     {
         let text = node.tcp().await.request("GET", path, &[("Accept", "text/plain")], "").await;
         assert_eq!((text.status, text.header("content-type")), (200, "text/plain"));
-        assert_eq!(text.text, want, "{path}");
+        assert_eq!(text.text, expected, "{path}");
     }
 }
 
@@ -78,8 +78,8 @@ async fn kills_without_scale_leave_the_count() {
     let killed = node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
     assert_eq!((killed.status, &killed.json()["task"]["id"]), (200, &json!(ONE)));
     let body = format!(r#"{{"ids":["{TWO}","g_web.instance-unknown._app.1"]}}"#);
-    let some = node.request("POST", "/v2/tasks/delete", &body).await;
-    assert_eq!((some.status, ids(&some.json())), (200, vec![TWO.to_string()]));
+    let by_ids = node.request("POST", "/v2/tasks/delete", &body).await;
+    assert_eq!((by_ids.status, ids(&by_ids.json())), (200, vec![TWO.to_string()]));
     node.store.read(|state| {
         let goals: Vec<Goal> = state.instances.values().map(|i| i.goal).collect();
         assert_eq!(goals, [Goal::Decommissioned, Goal::Decommissioned, Goal::Running]);
@@ -232,7 +232,7 @@ async fn a_delay_is_shown_and_reset() {
     assert_eq!((reset.status, reset.text.as_str()), (204, ""));
     let last = node.memory.commands.lock().unwrap().last().cloned();
     assert_eq!(last, Some(Command::ResetDelay { app_id: AppId::new("/g/a") }));
-    let none = node.request("DELETE", "/v2/queue/b/delay", "").await;
+    let not_found = node.request("DELETE", "/v2/queue/b/delay", "").await;
     let text = r#"{"message":"Application /b not found in tasks queue."}"#;
-    assert_eq!((none.status, none.text.as_str()), (404, text));
+    assert_eq!((not_found.status, not_found.text.as_str()), (404, text));
 }

@@ -126,9 +126,10 @@ async fn users_change_their_groups_and_see_no_others() {
         [("Authorization", joe.as_str()), ("Connection", "upgrade"), ("Upgrade", "bramble-exec/1")];
     let rejected = Client::tcp(node.http).await.request("POST", exec, &headers, "").await;
     assert_eq!(rejected.status, 404, "{rejected:?}");
-    let by = node.memory.requesters.lock().expect("a lock").clone();
-    let by: Vec<_> = by.iter().map(|by| by.user.as_deref()).collect();
-    assert!(by.contains(&Some("joe")) && by.contains(&None), "{by:?}");
+    let requesters = node.memory.requesters.lock().expect("a lock").clone();
+    let requesters: Vec<_> =
+        requesters.iter().map(|requesters| requesters.user.as_deref()).collect();
+    assert!(requesters.contains(&Some("joe")) && requesters.contains(&None), "{requesters:?}");
 }
 
 #[tokio::test]
@@ -158,7 +159,7 @@ async fn tokens_and_passwords_authenticate_users() {
     let node = node_with_users().await;
     let token = root(&node, "PUT", "/v1/bramble/users/joe/tokens/ci", &json!({"days": 1})).await;
     let token = token.json()["token"].as_str().expect("a token").to_string();
-    let who = async |login: &str| {
+    let whoami = async |login: &str| {
         with(&node, login, "GET", "/v1/bramble/whoami", "").await.json()["user"].clone()
     };
     for login in [
@@ -167,11 +168,11 @@ async fn tokens_and_passwords_authenticate_users() {
         format!("Bearer {token}"),
         format!("token={token}"),
     ] {
-        assert_eq!(who(&login).await, "joe", "{login}");
+        assert_eq!(whoami(&login).await, "joe", "{login}");
     }
     // Root on the host stays root, whatever credentials its client sends.
     for login in [basic("joe", "wrong"), basic("ann", &token), "Bearer x".into()] {
-        assert!(who(&login).await.is_null(), "{login}");
+        assert!(whoami(&login).await.is_null(), "{login}");
     }
     let password_change = json!({"password": "another-password"}).to_string();
     assert_eq!(
@@ -180,17 +181,17 @@ async fn tokens_and_passwords_authenticate_users() {
             .status,
         204
     );
-    assert_eq!(who(&basic("joe", "another-password")).await, "joe");
+    assert_eq!(whoami(&basic("joe", "another-password")).await, "joe");
     let deleted = root(&node, "DELETE", "/v1/bramble/users/joe/tokens/ci", &json!({})).await;
     assert_eq!(deleted.status, 204);
-    assert!(who(&format!("Bearer {token}")).await.is_null());
+    assert!(whoami(&format!("Bearer {token}")).await.is_null());
     assert_eq!(root(&node, "DELETE", "/v1/bramble/users/joe", &json!({})).await.status, 204);
-    assert!(who(&basic("joe", "another-password")).await.is_null());
+    assert!(whoami(&basic("joe", "another-password")).await.is_null());
     // A new user with the same name does not inherit the old password.
     let next = json!({"password": "a-third-password", "rights": {"/": "view"}});
     assert_eq!(root(&node, "PUT", "/v1/bramble/users/joe", &next).await.status, 201);
-    assert!(who(&basic("joe", "another-password")).await.is_null());
-    assert_eq!(who(&basic("joe", "a-third-password")).await, "joe");
+    assert!(whoami(&basic("joe", "another-password")).await.is_null());
+    assert_eq!(whoami(&basic("joe", "a-third-password")).await, "joe");
 }
 
 #[tokio::test]
@@ -199,8 +200,8 @@ async fn the_web_ui_has_a_session_login() {
     let html = ("Accept", "text/html,application/xhtml+xml");
     let mut client = Client::tcp(node.http).await;
     let form = "user=joe&password=joe-password&next=%2Fui%2Fapps";
-    let wrong = form.replace("joe-password", "wrong-password");
-    let rejected = client.request("POST", "/ui/login", &[html], wrong).await;
+    let wrong_form = form.replace("joe-password", "wrong-password");
+    let rejected = client.request("POST", "/ui/login", &[html], wrong_form).await;
     assert!(
         rejected.status == 403 && rejected.text.contains("Incorrect username or password"),
         "{rejected:?}"
@@ -224,10 +225,10 @@ async fn the_web_ui_has_a_session_login() {
         assert_eq!(response.status, status, "{origin}: {response:?}");
     }
     let origin = ("Origin", "http://localhost:8080");
-    let left = client.request("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
-    assert_eq!(left.status, 303, "{left:?}");
-    let who = client.request("GET", "/v1/bramble/whoami", &[("Cookie", cookie)], "").await;
-    assert!(who.json()["user"].is_null());
+    let logout = client.request("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
+    assert_eq!(logout.status, 303, "{logout:?}");
+    let whoami = client.request("GET", "/v1/bramble/whoami", &[("Cookie", cookie)], "").await;
+    assert!(whoami.json()["user"].is_null());
 }
 
 #[tokio::test]
@@ -238,25 +239,28 @@ async fn the_setup_code_creates_exactly_one_user() {
     let first = code().await.json()["code"].as_str().expect("a code").to_string();
     assert_eq!(code().await.json()["code"], json!(first), "it stays the same");
     let mut client = Client::tcp(node.http).await;
-    let form = client.request("GET", "/ui/login", &[], "").await;
-    assert!(form.text.contains("/ui/first-user") && !form.text.contains(&first), "{form:?}");
-    let typed = format!("{}-{}", first[..4].to_lowercase(), &first[4..]);
+    let login_page = client.request("GET", "/ui/login", &[], "").await;
+    assert!(
+        login_page.text.contains("/ui/first-user") && !login_page.text.contains(&first),
+        "{login_page:?}"
+    );
+    let typed_code = format!("{}-{}", first[..4].to_lowercase(), &first[4..]);
     for (code, password, status) in [
         ("AAAA-AAAA", "long enough", 403),
-        (typed.as_str(), "short", 403),
-        (typed.as_str(), "long enough", 303),
-        (typed.as_str(), "long enough", 403),
+        (typed_code.as_str(), "short", 403),
+        (typed_code.as_str(), "long enough", 303),
+        (typed_code.as_str(), "long enough", 403),
     ] {
         let password = password.replace(' ', "+");
-        let form = format!("code={code}&user=ann&password={password}");
-        let response = client.request("POST", "/ui/first-user", &[], form).await;
+        let login_page = format!("code={code}&user=ann&password={password}");
+        let response = client.request("POST", "/ui/first-user", &[], login_page).await;
         assert_eq!(response.status, status, "{code} {password}: {response:?}");
     }
-    let who = with(&node, &basic("ann", "long enough"), "GET", "/v1/bramble/whoami", "").await;
-    assert_eq!(who.json(), json!({"user": "ann", "rights": {"/": "admin"}}));
+    let whoami = with(&node, &basic("ann", "long enough"), "GET", "/v1/bramble/whoami", "").await;
+    assert_eq!(whoami.json(), json!({"user": "ann", "rights": {"/": "admin"}}));
     assert_eq!(code().await.status, 409);
-    let form = client.request("GET", "/ui/login", &[], "").await;
-    assert!(form.text.contains("action=\"/ui/login\""), "{form:?}");
+    let login_page = client.request("GET", "/ui/login", &[], "").await;
+    assert!(login_page.text.contains("action=\"/ui/login\""), "{login_page:?}");
 }
 
 #[tokio::test]
@@ -265,11 +269,11 @@ async fn invalid_users_are_rejected_with_the_reason() {
     let put = async |name: &str, body: serde_json::Value| {
         root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &body).await
     };
-    let good = json!({"password": "long enough", "rights": {"/": "view"}});
-    assert_eq!(put("joe", good.clone()).await.status, 409, "not all masters know users");
+    let valid = json!({"password": "long enough", "rights": {"/": "view"}});
+    assert_eq!(put("joe", valid.clone()).await.status, 409, "not all masters know users");
     node.edit(|state| state.level = level::USERS);
     for (name, body, expected) in [
-        ("a:b", good.clone(), "invalid name"),
+        ("a:b", valid.clone(), "invalid name"),
         ("joe", json!({"password": "short", "rights": {"/": "view"}}), "8 characters"),
         ("joe", json!({"password": "long enough"}), "rights"),
         ("joe", json!({"password": "hidden-word", "right": 1}), "operate"),
@@ -283,7 +287,7 @@ async fn invalid_users_are_rejected_with_the_reason() {
             "{response:?}"
         );
     }
-    assert_eq!(put("joe", good).await.status, 201);
+    assert_eq!(put("joe", valid).await.status, 201);
 }
 
 #[tokio::test]

@@ -25,15 +25,17 @@ pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'
         return forms.first().copied();
     }
     let mut best: Option<(u16, u8, &'a str)> = None;
-    for form in forms {
-        let fit =
-            ranges.iter().filter_map(|range| Some((range.specificity(form)?, range.weight))).max();
+    for media_type in forms {
+        let fit = ranges
+            .iter()
+            .filter_map(|range| Some((range.specificity(media_type)?, range.weight)))
+            .max();
         let Some((specific, weight)) = fit.filter(|(_, weight)| *weight > 0) else { continue };
         if best.is_none_or(|(w, s, _)| (weight, specific) > (w, s)) {
-            best = Some((weight, specific, form));
+            best = Some((weight, specific, media_type));
         }
     }
-    best.map(|(_, _, form)| form)
+    best.map(|(_, _, media_type)| media_type)
 }
 
 /// Rejects a client that does not accept JSON.
@@ -88,9 +90,9 @@ impl MediaRange {
         Some(MediaRange { kind: kind.to_string(), sub: sub.to_string(), weight })
     }
 
-    /// Returns how specifically this range matches `form`, or `None` if it does not match.
-    fn specificity(&self, form: &str) -> Option<u8> {
-        let (kind, sub) = form.split_once('/')?;
+    /// Returns how specifically this range matches `media_type`, or `None` if it does not match.
+    fn specificity(&self, media_type: &str) -> Option<u8> {
+        let (kind, sub) = media_type.split_once('/')?;
         match (self.kind.as_str(), self.sub.as_str()) {
             ("*", _) => Some(0),
             (k, "*") if k == kind => Some(1),
@@ -120,12 +122,12 @@ mod tests {
             ("application/json;q=0", None),
             ("*/*, application/json;q=0", Some(TEXT)),
         ];
-        for (accept, want) in rows {
+        for (accept, expected) in rows {
             let mut headers = HeaderMap::new();
             if !accept.is_empty() {
                 headers.insert(ACCEPT, HeaderValue::from_static(accept));
             }
-            assert_eq!(negotiate(&headers, &[JSON, TEXT]), want, "{accept}");
+            assert_eq!(negotiate(&headers, &[JSON, TEXT]), expected, "{accept}");
         }
     }
 

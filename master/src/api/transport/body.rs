@@ -17,9 +17,9 @@ use serde_json::Value;
 /// complete.
 pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>, ApiError> {
     let too_large = ApiError::BodyTooLarge { limit: BODY_BYTES_MAX };
-    let announced: Option<u64> =
+    let content_length: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
-    if announced.is_some_and(|bytes| bytes > BODY_BYTES_MAX as u64) {
+    if content_length.is_some_and(|bytes| bytes > BODY_BYTES_MAX as u64) {
         // A client that sends `Expect` (curl does above 1 MiB) waits for approval and never sends
         // the body.
         if !headers.contains_key(EXPECT) {

@@ -63,7 +63,7 @@ fn is_compressible(headers: &HeaderMap) -> bool {
 /// Returns whether `Accept-Encoding` lists gzip or `*` with a nonzero weight.
 fn accepts_gzip(request: &HeaderMap) -> bool {
     let values = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
-    let mut any = false;
+    let mut wildcard = false;
     for coding in values.flat_map(|value| value.split(',')) {
         let mut parts = coding.split(';').map(str::trim);
         let name = parts.next().unwrap_or_default().to_ascii_lowercase();
@@ -71,11 +71,11 @@ fn accepts_gzip(request: &HeaderMap) -> bool {
         let accepted = weight.is_none_or(|q| q.parse::<f32>().is_ok_and(|q| q > 0.0));
         match name.as_str() {
             "gzip" | "x-gzip" => return accepted,
-            "*" => any = accepted,
+            "*" => wildcard = accepted,
             _ => {}
         }
     }
-    any
+    wildcard
 }
 
 #[cfg(test)]
@@ -95,10 +95,10 @@ mod tests {
             ("identity", false),
             ("gzip;q=nonsense", false),
         ];
-        for (text, want) in rows {
+        for (text, expected) in rows {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(text));
-            assert_eq!(accepts_gzip(&headers), want, "{text}");
+            assert_eq!(accepts_gzip(&headers), expected, "{text}");
         }
         assert!(!accepts_gzip(&HeaderMap::new()));
     }

@@ -49,7 +49,7 @@ mod tests {
             (&["http://a", "http://b"], "http://b", Some("http://b")),
             (&["http://a", "*"], "http://b", Some("*")),
         ];
-        for (allowed, origin, want) in rows {
+        for (allowed, origin, expected) in rows {
             let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
             let (mut request, mut response) = (HeaderMap::new(), HeaderMap::new());
             if !origin.is_empty() {
@@ -58,7 +58,7 @@ mod tests {
             allow(&allowed, &request, &mut response);
             let allow_origin =
                 response.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|v| v.to_str().unwrap());
-            assert_eq!(allow_origin, want, "{allowed:?} {origin}");
+            assert_eq!(allow_origin, expected, "{allowed:?} {origin}");
             assert_eq!(response.contains_key(VARY), allowed.len() > 1);
         }
     }

@@ -157,10 +157,10 @@ fn bind_private(path: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => fs::DirBuilder::new().mode(0o700).create(&nest)?,
     }
-    let fresh = nest.join("s");
-    let bound = UnixListener::bind(&fresh).and_then(|listener| {
-        fs::set_permissions(&fresh, fs::Permissions::from_mode(SOCKET_MODE))?;
-        fs::rename(&fresh, path)?;
+    let temp_path = nest.join("s");
+    let bound = UnixListener::bind(&temp_path).and_then(|listener| {
+        fs::set_permissions(&temp_path, fs::Permissions::from_mode(SOCKET_MODE))?;
+        fs::rename(&temp_path, path)?;
         Ok(listener)
     });
     fs::remove_dir_all(&nest)?;
@@ -194,14 +194,14 @@ pub(crate) async fn run(
         tracker: tracker.clone(),
     };
     tracing::info!(http = %http, socket = %socket.display(), "API listening");
-    let more = async {
+    let accept_second = async {
         if let Some(second) = second {
             server.accept_tcp(second).await;
         }
     };
     tokio::join!(
         server.accept_tcp(tcp),
-        more,
+        accept_second,
         server.accept_unix(unix),
         server.accept_relayed(relayed)
     );
@@ -466,8 +466,8 @@ mod tests {
         assert_ne!(bound.http().port(), 0);
         let mode = fs::metadata(&config.socket).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, SOCKET_MODE);
-        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
-        assert_eq!(left.len(), 1, "only the socket is left");
+        let remaining: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
+        assert_eq!(remaining.len(), 1, "only the socket is left");
         assert!(matches!(bind(&config).await, Err(BindError::SocketInUse { .. })));
     }
 

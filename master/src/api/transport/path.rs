@@ -46,15 +46,15 @@ impl PathParams {
 
 /// Splits a path into segments.
 pub(crate) fn segments(path: &str) -> Vec<String> {
-    let cut = |path: &str| -> Vec<String> {
+    let split = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
     };
     // Decoding must precede splitting, because some clients encode the slashes in an app id.
     // Malformed sequences are left unchanged.
     let path = percent_decode_str(path).decode_utf8_lossy();
-    let parts = cut(&path);
+    let parts = split(&path);
     match is_pod_path(&parts) {
-        true => cut(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
+        true => split(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
         false => parts,
     }
 }
@@ -62,8 +62,9 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
 /// Returns whether this is a pod path, in which `::` is a separator. In other paths, `::` is part
 /// of a name.
 fn is_pod_path<S: AsRef<str>>(path: &[S]) -> bool {
-    let begins =
-        |segment: &S, with: &str| segment.as_ref().split(POD_SUFFIX_SEPARATOR).next() == Some(with);
+    let begins = |segment: &S, prefix: &str| {
+        segment.as_ref().split(POD_SUFFIX_SEPARATOR).next() == Some(prefix)
+    };
     matches!(path, [first, second, ..] if begins(first, "v2") && begins(second, "pods"))
 }
 
@@ -72,8 +73,8 @@ pub(crate) fn match_pattern(pattern: &str, path: &[String]) -> Option<PathParams
     let pattern = pattern.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"));
     let pattern: Vec<&str> = pattern.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut parts = Vec::new();
-    let fits = match_segments(&pattern, path, &mut parts, is_pod_path(&pattern));
-    fits.then(|| PathParams(parts.into_iter().map(|part| part.join("/")).collect()))
+    let matched = match_segments(&pattern, path, &mut parts, is_pod_path(&pattern));
+    matched.then(|| PathParams(parts.into_iter().map(|part| part.join("/")).collect()))
 }
 
 fn match_segments<'a>(
@@ -87,8 +88,8 @@ fn match_segments<'a>(
         return path.first().is_some_and(|segment| segment == first)
             && match_segments(rest, &path[1..], parts, pods);
     };
-    let open = |segment: &String| !pods || !segment.starts_with(POD_SUFFIX_SEPARATOR);
-    let max_segments = path.iter().take_while(|segment| open(segment)).count();
+    let is_param = |segment: &String| !pods || !segment.starts_with(POD_SUFFIX_SEPARATOR);
+    let max_segments = path.iter().take_while(|segment| is_param(segment)).count();
     let counts = match name.as_bytes().last() {
         Some(b'*') => 0..=max_segments,
         Some(b'+') => 1..=max_segments,

@@ -68,11 +68,11 @@ pub(crate) fn redirect_to_https(
 fn render_form(
     call: &RequestContext,
     next: &str,
-    wrong: Option<(&str, &str)>,
+    error: Option<(&str, &str)>,
 ) -> Result<String, ApiError> {
     let first = setup_code::stored_code(&call.shared)?.is_some();
     let texts = texts(&call.headers);
-    Ok(bramble_ui::login(texts, LoginForm { next, error: wrong, first }))
+    Ok(bramble_ui::login(texts, LoginForm { next, error, first }))
 }
 
 /// `GET /ui/login`.
@@ -97,10 +97,10 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
         {
             Ok(login) => login,
             Err(ApiError::InvalidCredentials) => {
-                let wrong = texts(&call.headers).wrong_login;
+                let message = texts(&call.headers).wrong_login;
                 return Ok(page(
                     StatusCode::FORBIDDEN,
-                    render_form(call, next, Some((wrong, field("user"))))?,
+                    render_form(call, next, Some((message, field("user"))))?,
                 ));
             }
             Err(error) => return Err(error),

@@ -45,9 +45,9 @@ pub(crate) fn file(name: &str) -> Result<Reply, ApiError> {
 /// Returns the texts in the language selected in the web UI, or else the browser's.
 fn texts(headers: &HeaderMap) -> &'static Texts {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let chosen = text(COOKIE)
+    let preferred = text(COOKIE)
         .and_then(|all| all.split(';').find_map(|cookie| cookie.trim().strip_prefix("language=")));
-    Language::from_accept_language(chosen.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default())
+    Language::from_accept_language(preferred.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default())
         .texts()
 }
 

@@ -138,9 +138,9 @@ fn current(call: &RequestContext, store: &Store, key: &Key) -> Option<Arc<Render
         (*store.watch().borrow(), offers, store.now().0 / REFRESH_INTERVAL.as_millis() as u64);
     let views = &call.shared.view_cache.0;
     let cached = {
-        let same = |cached: &&CacheEntry| cached.revision == revision && cached.key == *key;
+        let is_current = |cached: &&CacheEntry| cached.revision == revision && cached.key == *key;
         let views = views.lock().unwrap_or_else(PoisonError::into_inner);
-        views.iter().find(same).map(|cached| cached.view.clone())
+        views.iter().find(is_current).map(|cached| cached.view.clone())
     };
     if cached.is_some() {
         return cached;

@@ -148,13 +148,13 @@ async fn a_leader_without_its_quorum_commits_nothing() {
         .add_learner(2, Peer { id: node_id(2) }, true)
         .await
         .expect("a learner");
-    let both = BTreeSet::from([1, 2]);
-    a.consensus.engine_raft().change_membership(both, false).await.expect("two voters");
+    let voters = BTreeSet::from([1, 2]);
+    a.consensus.engine_raft().change_membership(voters, false).await.expect("two voters");
     commit(&[&a, &b], put("together", 1)).await;
 
-    let (leader, other, n) = if a.consensus.is_leader() { (&a, &b, 2) } else { (&b, &a, 1) };
+    let (leader, follower, n) = if a.consensus.is_leader() { (&a, &b, 2) } else { (&b, &a, 1) };
     // To grant leases, a master must confirm its leadership with a quorum.
-    assert!(leader.consensus.prove().await && !other.consensus.prove().await);
+    assert!(leader.consensus.prove().await && !follower.consensus.prove().await);
     mesh.set(n, None);
     assert!(!leader.consensus.prove().await, "nobody says so");
     let error = propose(&leader.consensus, put("alone", 1)).await.expect_err("no quorum");
@@ -162,7 +162,7 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     assert!(is_expected, "{error}");
     assert_eq!(names(&leader.store), ["together"]);
 
-    mesh.set(n, Some(other.consensus.clone()));
+    mesh.set(n, Some(follower.consensus.clone()));
     let last = commit(&[&a, &b], put("again", 1)).await;
     for voter in [&a, &b] {
         reaches(voter, last).await;

@@ -104,20 +104,20 @@ async fn a_full_disk_refuses_and_recovers_by_itself() {
     let (voter, store) = single(config).await;
     propose(&voter, put("a", 1000)).await.expect("commits");
     let filler = disk.fill("filler");
-    let mut more = filler.clone();
+    let mut extra_filler = filler.clone();
     // Write more than the headroom, while a task takes every block that becomes free.
     for round in 0..40 {
         let removal = Command::RemoveSecret { name: "x".repeat(100_000) };
         let error =
             propose(&voter, removal).await.expect_err("the test's state machine rejects it");
         assert!(matches!(error, ProposeError::Rejected(_)), "round {round}: {error}");
-        more = disk.fill("more");
+        extra_filler = disk.fill("more");
     }
     let error = propose(&voter, put("c", 1000)).await.expect_err("full");
     assert!(matches!(&error, ProposeError::Unavailable(why) if why.contains("full")), "{error}");
     assert_eq!(names(&store), ["a"]);
     assert!(voter.is_leader());
-    for file in [filler, more] {
+    for file in [filler, extra_filler] {
         std::fs::remove_file(file).expect("frees");
     }
     propose(&voter, put("c", 1000)).await.expect("commits again");
@@ -147,8 +147,8 @@ async fn a_disk_that_fills_under_a_write_loses_nothing_acknowledged() {
         }
     };
     assert!(matches!(error, ProposeError::Unavailable(_)), "{error}");
-    let again = propose(&voter, put("later", 50_000)).await.expect_err("still full");
-    assert!(matches!(again, ProposeError::Unavailable(_)), "{again}");
+    let retry_error = propose(&voter, put("later", 50_000)).await.expect_err("still full");
+    assert!(matches!(retry_error, ProposeError::Unavailable(_)), "{retry_error}");
     let stopped = voter.failure().is_some();
     voter.shutdown().await;
     drop(voter);
@@ -158,8 +158,8 @@ async fn a_disk_that_fills_under_a_write_loses_nothing_acknowledged() {
     copy_dir(&dir.join("log"), &copy.join("log"));
     let (voter, store) = single(config(&copy, 1)).await;
     let expected: Vec<_> = (0..acknowledged).map(|n| format!("{n:02}")).collect();
-    let found = names(&store);
-    assert_eq!(found[..acknowledged], expected, "stopped: {stopped}");
+    let stored_names = names(&store);
+    assert_eq!(stored_names[..acknowledged], expected, "stopped: {stopped}");
     propose(&voter, put("zz", 1)).await.expect("commits again");
     voter.shutdown().await;
 }

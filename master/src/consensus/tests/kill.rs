@@ -42,9 +42,9 @@ async fn a_killed_process_loses_nothing_acknowledged() {
         child.wait().expect("ends");
     }
     let (voter, store) = single(config(dir.path(), 1)).await;
-    let found = names(&store);
-    assert!(found.len() > last, "{} of {last}", found.len());
-    let expected: Vec<_> = (0..found.len()).map(|n| format!("{n:06}")).collect();
-    assert_eq!(found, expected);
+    let stored_names = names(&store);
+    assert!(stored_names.len() > last, "{} of {last}", stored_names.len());
+    let expected: Vec<_> = (0..stored_names.len()).map(|n| format!("{n:06}")).collect();
+    assert_eq!(stored_names, expected);
     voter.shutdown().await;
 }

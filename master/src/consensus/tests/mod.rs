@@ -76,11 +76,15 @@ pub async fn propose(voter: &Consensus, command: Command) -> Result<Committed, P
 }
 
 /// Wait until the voter's metrics satisfy `ready`.
-pub async fn until(voter: &Consensus, what: &str, ready: impl FnMut(&types::Metrics) -> bool) {
+pub async fn until(
+    voter: &Consensus,
+    description: &str,
+    ready: impl FnMut(&types::Metrics) -> bool,
+) {
     let mut metrics = voter.engine_raft().metrics();
     let ready = metrics.wait_for(ready);
     let result = tokio::time::timeout(TEST_STEP_TIMEOUT, ready).await;
-    result.unwrap_or_else(|_| panic!("{what}")).expect("raft runs");
+    result.unwrap_or_else(|_| panic!("{description}")).expect("raft runs");
 }
 
 /// Copy a directory as it would be after a crash: without a shutdown, with the present content of

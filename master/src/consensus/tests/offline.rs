@@ -115,8 +115,8 @@ async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     assert!(store.read(|state| state.nodes.contains_key(&NodeId::new("later"))));
     voter.shutdown().await;
-    let again = recover(&config, Time(0)).await.expect_err("alone");
-    assert!(matches!(again, ConsensusError::AlreadyOnlyMaster), "{again}");
+    let error = recover(&config, Time(0)).await.expect_err("alone");
+    assert!(matches!(error, ConsensusError::AlreadyOnlyMaster), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,15 +136,15 @@ async fn others_can_join_a_survivor() {
     config.node = node_id(4);
     config.bootstraps = false;
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(4) });
-    let (other, store) = opened(config, link).await;
-    mesh.set(4, Some(other.clone()));
+    let (joiner, store) = opened(config, link).await;
+    mesh.set(4, Some(joiner.clone()));
     let raft = survivor.engine_raft();
     raft.add_learner(4, Peer { id: node_id(4) }, true).await.expect("a learner");
     raft.change_membership(BTreeSet::from([1, 4]), false).await.expect("two voters");
     let last = propose(&survivor, put("together", 1)).await.expect("commits").index;
-    until(&other, "the other knows", |m| m.last_applied.is_some_and(|id| id.index >= last)).await;
+    until(&joiner, "the other knows", |m| m.last_applied.is_some_and(|id| id.index >= last)).await;
     assert!(store.read(|state| state.nodes.contains_key(&NodeId::new("together"))));
-    for voter in [survivor, other] {
+    for voter in [survivor, joiner] {
         voter.shutdown().await;
     }
 }
@@ -168,8 +168,8 @@ async fn a_recovery_that_fails_can_be_tried_again() {
 #[tokio::test]
 async fn recovery_rejects_unsuitable_directories() {
     let dir = tempfile::tempdir().expect("a directory");
-    let empty = recover(&config(dir.path(), 1), Time(0)).await.expect_err("empty");
-    assert!(matches!(empty, ConsensusError::Empty { .. }), "{empty}");
+    let empty_error = recover(&config(dir.path(), 1), Time(0)).await.expect_err("empty");
+    assert!(matches!(empty_error, ConsensusError::Empty { .. }), "{empty_error}");
     assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0, "nothing is made");
     let (voter, _store) = opened(config(dir.path(), 1), Arc::new(NoPeers)).await;
     voter.bootstrap().await.expect("founds");
@@ -178,8 +178,9 @@ async fn recovery_rejects_unsuitable_directories() {
     let running = recover(&config(dir.path(), 1), Time(0)).await.expect_err("runs");
     assert!(matches!(running, ConsensusError::Lock(_)), "{running}");
     voter.shutdown().await;
-    let other = recover(&config(dir.path(), 2), Time(0)).await.expect_err("another's log");
-    assert!(matches!(other, ConsensusError::NotAMaster(_)), "{other}");
+    let wrong_node_error =
+        recover(&config(dir.path(), 2), Time(0)).await.expect_err("another's log");
+    assert!(matches!(wrong_node_error, ConsensusError::NotAMaster(_)), "{wrong_node_error}");
     let only_master = recover(&config(dir.path(), 1), Time(0)).await.expect_err("alone");
     assert!(matches!(only_master, ConsensusError::AlreadyOnlyMaster), "{only_master}");
 }
@@ -223,8 +224,8 @@ async fn an_image_is_restored_as_another_voter() {
         }
         voter.shutdown().await;
         let image = StateSnapshot::decode(&empty_image()).expect("decodes");
-        let again = restore_snapshot(&config(&at, 7), image, clock, |_| {}).await;
-        assert!(matches!(again, Err(ConsensusError::NotEmpty { .. })));
+        let second_restore = restore_snapshot(&config(&at, 7), image, clock, |_| {}).await;
+        assert!(matches!(second_restore, Err(ConsensusError::NotEmpty { .. })));
     }
 }
 

@@ -28,8 +28,8 @@ async fn a_half_written_snapshot_of_the_log_costs_nothing() {
     let (voter, _store) = single(config(dir.path(), 1)).await;
     propose(&voter, put("kept", 1)).await.expect("commits");
     voter.shutdown().await;
-    let half = dir.path().join("log/snap.00000000000F0000.generating");
-    std::fs::write(half, [7; 40]).expect("written");
+    let partial_snapshot = dir.path().join("log/snap.00000000000F0000.generating");
+    std::fs::write(partial_snapshot, [7; 40]).expect("written");
     let (voter, store) = single(config(dir.path(), 1)).await;
     assert_eq!(names(&store), ["kept"]);
     voter.shutdown().await;
@@ -81,10 +81,10 @@ async fn a_torn_tail_costs_only_what_was_torn() {
         let intact = cut - if *garbage { 200.min(cut - lengths[3]) } else { 0 };
         let certain = lengths.iter().filter(|l| **l <= intact).count();
         let (crashed, store) = single(config(&copy, 1)).await;
-        let found = names(&store);
-        assert!(found.len() >= certain, "cut at {cut}: {} of {certain}", found.len());
-        let prefix: Vec<_> = (0..found.len()).map(|n| format!("{n:02}")).collect();
-        assert_eq!(found, prefix, "cut at {cut}");
+        let stored_names = names(&store);
+        assert!(stored_names.len() >= certain, "cut at {cut}: {} of {certain}", stored_names.len());
+        let prefix: Vec<_> = (0..stored_names.len()).map(|n| format!("{n:02}")).collect();
+        assert_eq!(stored_names, prefix, "cut at {cut}");
         crashed.shutdown().await;
     }
     voter.shutdown().await;
@@ -127,8 +127,8 @@ async fn with_snapshots(dir: &Path) -> Vec<String> {
 }
 
 fn snapshot_files(dir: &Path) -> Vec<PathBuf> {
-    let listed = std::fs::read_dir(dir.join("snapshots")).expect("lists");
-    let mut files: Vec<_> = listed.map(|e| e.expect("an entry").path()).collect();
+    let entries = std::fs::read_dir(dir.join("snapshots")).expect("lists");
+    let mut files: Vec<_> = entries.map(|e| e.expect("an entry").path()).collect();
     files.sort();
     files
 }
@@ -157,10 +157,10 @@ async fn the_older_snapshot_replaces_an_unreadable_one() {
 
     let (voter, store) = single(config(dir.path(), 1)).await;
     assert_eq!(names(&store), before);
-    let left: Vec<_> = snapshot_files(dir.path());
-    assert_eq!(left[0], files[0]);
-    assert!(left[1].to_string_lossy().ends_with(".cbor.unreadable"), "{left:?}");
-    assert_eq!(left.len(), 2);
+    let remaining: Vec<_> = snapshot_files(dir.path());
+    assert_eq!(remaining[0], files[0]);
+    assert!(remaining[1].to_string_lossy().ends_with(".cbor.unreadable"), "{remaining:?}");
+    assert_eq!(remaining.len(), 2);
     voter.shutdown().await;
 }
 

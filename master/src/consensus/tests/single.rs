@@ -62,9 +62,9 @@ async fn a_voter_that_steps_down_is_reelected_in_a_later_term() {
     voter.shutdown().await;
     let error = voter.step_down().await.expect_err("nobody leads");
     assert!(matches!(error, StepDownError::NotLeader), "{error}");
-    let (again, store) = single(config(dir.path(), 1)).await;
+    let (restarted, store) = single(config(dir.path(), 1)).await;
     assert_eq!(names(&store), ["a", "b", "c"]);
-    again.shutdown().await;
+    restarted.shutdown().await;
 }
 
 #[tokio::test]

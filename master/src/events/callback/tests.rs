@@ -8,15 +8,15 @@ use tokio::net::{TcpListener, TcpSocket};
 
 #[test]
 fn callback_urls_are_validated() {
-    let good = |address: &str, authority: &str, path: &str| {
+    let parsed = |address: &str, authority: &str, path: &str| {
         Ok(CallbackUrl { address: address.into(), authority: authority.into(), path: path.into() })
     };
     let malformed = |text: &str| Err(CallbackUrlError::Malformed(text.into()));
-    let long = format!("http://x/{}", "a".repeat(URL_BYTES_MAX));
+    let long_url = format!("http://x/{}", "a".repeat(URL_BYTES_MAX));
     let rows: Vec<(&str, Result<CallbackUrl, CallbackUrlError>)> = vec![
-        ("http://x", good("x:80", "x", "/")),
-        ("http://x:9000/hook?a=b", good("x:9000", "x:9000", "/hook?a=b")),
-        ("http://[::1]:9000/", good("[::1]:9000", "[::1]:9000", "/")),
+        ("http://x", parsed("x:80", "x", "/")),
+        ("http://x:9000/hook?a=b", parsed("x:9000", "x:9000", "/hook?a=b")),
+        ("http://[::1]:9000/", parsed("[::1]:9000", "[::1]:9000", "/")),
         ("", Err(CallbackUrlError::Missing)),
         ("https://x/", Err(CallbackUrlError::NotHttp("https://x/".into()))),
         ("ftp://x/", Err(CallbackUrlError::NotHttp("ftp://x/".into()))),
@@ -27,10 +27,10 @@ fn callback_urls_are_validated() {
         ("http://x:0/", malformed("http://x:0/")),
         ("http://x:99999/", malformed("http://x:99999/")),
         ("http://a b/", malformed("http://a b/")),
-        (&long, Err(CallbackUrlError::TooLong { max: URL_BYTES_MAX })),
+        (&long_url, Err(CallbackUrlError::TooLong { max: URL_BYTES_MAX })),
     ];
-    for (text, want) in rows {
-        assert_eq!(CallbackUrl::parse(text), want, "{text}");
+    for (text, expected) in rows {
+        assert_eq!(CallbackUrl::parse(text), expected, "{text}");
     }
 }
 
@@ -134,7 +134,7 @@ async fn callbacks_do_not_count_as_streams() {
     let bench = TestCluster::start().await;
     bench.subscribe(&bench.url);
     bench.listening(1).await;
-    let cut = CancellationToken::new();
-    assert!(bench.hub.attach("a".into(), EventFilter::default(), cut).is_some());
+    let disconnect = CancellationToken::new();
+    assert!(bench.hub.attach("a".into(), EventFilter::default(), disconnect).is_some());
     bench.stop.cancel();
 }

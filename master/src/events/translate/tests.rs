@@ -116,7 +116,7 @@ fn short(events: &[TranslatedEvents]) -> Vec<String> {
 #[test]
 fn state_changes_translate_to_marathon_events() {
     use TaskState::{Failed, Finished, Killed, Lost, Running, Staging, Starting};
-    let (good, bad, open) = (Some(true), Some(false), None);
+    let (healthy, unhealthy, unknown) = (Some(true), Some(false), None);
     let run = Goal::Running;
     let app_id = || AppId::new("/a");
     let id = || DeploymentId::new("d");
@@ -229,23 +229,23 @@ fn state_changes_translate_to_marathon_events() {
             vec![Event::TaskAssigned {
                 task_id: TaskId::new("a_b.instance-1._app.1"),
                 agent_id: AgentId::new("g"),
-                instance: instance(Staging, open, run),
+                instance: instance(Staging, unknown, run),
             }],
             vec!["status_update_event TASK_STAGING", "instance_changed_event Staging"],
         ),
         (
             "progress within a state",
-            vec![changed((Staging, open), (Staging, open), run, vec![])],
+            vec![changed((Staging, unknown), (Staging, unknown), run, vec![])],
             vec![],
         ),
         (
             "starting",
-            vec![changed((Staging, open), (Starting, open), run, vec![])],
+            vec![changed((Staging, unknown), (Starting, unknown), run, vec![])],
             vec!["status_update_event TASK_STARTING", "instance_changed_event Starting"],
         ),
         (
             "running, healthy at once",
-            vec![changed((Starting, open), (Running, good), run, vec![])],
+            vec![changed((Starting, unknown), (Running, healthy), run, vec![])],
             vec![
                 "status_update_event TASK_RUNNING",
                 "instance_changed_event Running",
@@ -255,7 +255,7 @@ fn state_changes_translate_to_marathon_events() {
         ),
         (
             "a check turns bad",
-            vec![changed((Running, good), (Running, bad), run, vec![check()])],
+            vec![changed((Running, healthy), (Running, unhealthy), run, vec![check()])],
             vec![
                 "failed_health_check_event /a/b",
                 "health_status_changed_event false",
@@ -264,17 +264,17 @@ fn state_changes_translate_to_marathon_events() {
         ),
         (
             "another check turns bad",
-            vec![changed((Running, bad), (Running, bad), run, vec![check()])],
+            vec![changed((Running, unhealthy), (Running, unhealthy), run, vec![check()])],
             vec!["failed_health_check_event /a/b"],
         ),
         (
             "health unknown again",
-            vec![changed((Running, good), (Running, open), run, vec![])],
+            vec![changed((Running, healthy), (Running, unknown), run, vec![])],
             vec!["instance_health_changed_event null"],
         ),
         (
             "killed by its agent for bad health",
-            vec![changed((Running, bad), (Killed, bad), run, vec![])],
+            vec![changed((Running, unhealthy), (Killed, unhealthy), run, vec![])],
             vec![
                 "unhealthy_instance_kill_event m",
                 "status_update_event TASK_KILLED",
@@ -283,22 +283,22 @@ fn state_changes_translate_to_marathon_events() {
         ),
         (
             "killed because nobody wants it any more",
-            vec![changed((Running, bad), (Killed, bad), Goal::Decommissioned, vec![])],
+            vec![changed((Running, unhealthy), (Killed, unhealthy), Goal::Decommissioned, vec![])],
             vec!["status_update_event TASK_KILLED", "instance_changed_event Killed"],
         ),
         (
             "finished",
-            vec![changed((Running, open), (Finished, open), run, vec![])],
+            vec![changed((Running, unknown), (Finished, unknown), run, vec![])],
             vec!["status_update_event TASK_FINISHED", "instance_changed_event Finished"],
         ),
         (
             "failed",
-            vec![changed((Running, good), (Failed, open), run, vec![])],
+            vec![changed((Running, healthy), (Failed, unknown), run, vec![])],
             vec!["status_update_event TASK_FAILED", "instance_changed_event Failed"],
         ),
         (
             "lost",
-            vec![changed((Running, open), (Lost, open), run, vec![])],
+            vec![changed((Running, unknown), (Lost, unknown), run, vec![])],
             vec!["status_update_event TASK_LOST", "instance_changed_event Gone"],
         ),
         (
@@ -315,8 +315,8 @@ fn state_changes_translate_to_marathon_events() {
             vec![],
         ),
     ];
-    for (name, events, want) in rows {
-        assert_eq!(short(&translate(events)), want, "{name}");
+    for (name, events, expected) in rows {
+        assert_eq!(short(&translate(events)), expected, "{name}");
     }
 }
 
@@ -388,8 +388,8 @@ fn the_group_of_apps_is_their_common_prefix() {
         (vec!["/g/h/a", "/x/b"], "/"),
         (vec!["/g/a", "/gg/a"], "/"),
     ];
-    for (apps, want) in rows {
+    for (apps, expected) in rows {
         let apps: Vec<AppId> = apps.into_iter().map(AppId::new).collect();
-        assert_eq!(group_of(&apps), want, "{apps:?}");
+        assert_eq!(group_of(&apps), expected, "{apps:?}");
     }
 }

@@ -15,7 +15,7 @@ const NOW: Time = Time(1_423_136_731_026);
 fn fixtures(kind: &str) -> Vec<(String, String)> {
     let folder =
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/normalize/fixtures").join(kind);
-    let mut found: Vec<(String, String)> = std::fs::read_dir(folder)
+    let mut samples: Vec<(String, String)> = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|e| e == "json"))
@@ -24,9 +24,9 @@ fn fixtures(kind: &str) -> Vec<(String, String)> {
             (path.file_stem().unwrap().to_str().unwrap().to_string(), text)
         })
         .collect();
-    found.sort();
-    assert!(!found.is_empty());
-    found
+    samples.sort();
+    assert!(!samples.is_empty());
+    samples
 }
 
 fn create(body: &Value) -> Result<App, Vec<FieldError>> {
@@ -68,10 +68,10 @@ fn samples_are_valid_and_survive_a_round_trip() {
             let app = normalize(&update, AppId(id), None, NOW)
                 .unwrap_or_else(|e| panic!("{name}: {e:?}"));
             assert_eq!(validate::validate(&app), [], "{name}");
-            let written = serde_json::to_value(canonical(&app)).unwrap();
-            assert_eq!(create(&written).unwrap(), app, "{name}: {written}");
+            let serialized = serde_json::to_value(canonical(&app)).unwrap();
+            assert_eq!(create(&serialized).unwrap(), app, "{name}: {serialized}");
             assert_eq!(change(&app, &json!({})).unwrap().config(), app.config(), "{name}");
-            assert_eq!(change(&app, &written_back(&written)).unwrap().config(), app.config());
+            assert_eq!(change(&app, &written_back(&serialized)).unwrap().config(), app.config());
             count += 1;
         }
     }
@@ -79,8 +79,8 @@ fn samples_are_valid_and_survive_a_round_trip() {
 }
 
 /// Removes the fields that the server sets, as a client does in a read-modify-write cycle.
-fn written_back(written: &Value) -> Value {
-    let mut body = written.clone();
+fn written_back(serialized: &Value) -> Value {
+    let mut body = serialized.clone();
     for key in ["version", "versionInfo"] {
         body.as_object_mut().unwrap().remove(key);
     }
@@ -92,10 +92,10 @@ fn the_full_example_reports_all_conflicting_fields() {
     let (_, text) =
         fixtures("samples").into_iter().find(|(name, _)| name == "raml-app-full").unwrap();
     let errors = create(&serde_json::from_str(&text).unwrap()).unwrap_err();
-    let found: Vec<(&str, &str)> =
+    let actual: Vec<(&str, &str)> =
         errors.iter().map(|e| (e.path.as_str(), e.errors[0].as_str())).collect();
     assert_eq!(
-        found,
+        actual,
         [
             ("/", "cannot specify both an IP address and port"),
             ("/ipAddress", "ipAddress/discovery is not allowed for Docker containers"),
@@ -125,7 +125,7 @@ fn classic_requests_get_the_old_form_byte_for_byte() {
         let app = create(&request).unwrap_or_else(|e| panic!("{name}: {e:?}"));
         // One definition uses an unsupported option, which must be rejected in every form.
         let errors = validate::validate(&app);
-        let unknown = errors.iter().all(|found| found.message.contains("\"volumes-from\""));
+        let unknown = errors.iter().all(|error| error.message.contains("\"volumes-from\""));
         assert!(unknown && errors.len() <= 1, "{name}: {errors:?}");
         let folder =
             PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/normalize/fixtures/classic");
@@ -138,7 +138,7 @@ fn classic_requests_get_the_old_form_byte_for_byte() {
 
 #[test]
 fn ids_resolve_as_paths() {
-    let good = [
+    let valid = [
         ("web", "/", "/web"),
         ("/web", "/prod", "/web"),
         ("web", "/prod", "/prod/web"),
@@ -147,13 +147,13 @@ fn ids_resolve_as_paths() {
         ("//a//b/", "/", "/a/b"),
         ("a.b-c.1", "/", "/a.b-c.1"),
     ];
-    for (text, base, expected) in good {
+    for (text, base, expected) in valid {
         assert_eq!(resolve_id(text, base).unwrap().0, expected);
     }
     let pattern = "must fully match regular expression \
         '^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$'";
-    let long = "a".repeat(10_000);
-    let bad = [
+    let long_id = "a".repeat(10_000);
+    let invalid = [
         ("Web", pattern),
         ("a_b", pattern),
         ("-a", pattern),
@@ -165,9 +165,9 @@ fn ids_resolve_as_paths() {
         ("a/../..", "must not be root"),
         ("a/restart", "must not end with any of: restart, tasks, versions"),
         ("versions", "must not end with any of: restart, tasks, versions"),
-        (&long, "must be at most 180 characters long, but has 10000"),
+        (&long_id, "must be at most 180 characters long, but has 10000"),
     ];
-    for (text, message) in bad {
+    for (text, message) in invalid {
         let error = resolve_id(text, "/").unwrap_err();
         assert_eq!((error.path.as_str(), error.errors[0].as_str()), ("/id", message), "{text:.20}");
     }

@@ -5,10 +5,10 @@ use super::*;
 #[test]
 fn defaults_are_marathons() {
     let app = create(&json!({"id": "a", "cmd": "sleep 1"})).unwrap();
-    let written = serde_json::to_string(&canonical(&app)).unwrap();
+    let serialized = serde_json::to_string(&canonical(&app)).unwrap();
     let time = timestamp::format(NOW);
     assert_eq!(
-        written,
+        serialized,
         format!(
             r#"{{"id":"/a","backoffFactor":1.15,"backoffSeconds":1,"cmd":"sleep 1","cpus":1,"disk":0,"executor":"","instances":1,"labels":{{}},"maxLaunchDelaySeconds":300,"mem":128,"gpus":0,"networks":[{{"mode":"host"}}],"portDefinitions":[{{"name":"default","port":0,"protocol":"tcp"}}],"requirePorts":false,"upgradeStrategy":{{"maximumOverCapacity":1,"minimumHealthCapacity":1}},"version":"{time}","versionInfo":{{"lastScalingAt":"{time}","lastConfigChangeAt":"{time}"}},"killSelection":"YOUNGEST_FIRST","unreachableStrategy":{{"inactiveAfterSeconds":0,"expungeAfterSeconds":0}}}}"#
         )
@@ -108,12 +108,12 @@ fn legacy_keys_become_canonical() {
         let app = create(&body).unwrap_or_else(|e| panic!("{body}: {e:?}"));
         assert_eq!(validate::validate(&app), [], "{body}");
         assert_eq!(app.networks, networks, "{body}");
-        let found: Ports = app.port_definitions.iter().map(|d| d.port).collect();
-        assert_eq!(found, ports, "{body}");
-        let found = app.container.as_ref().and_then(|c| c.port_mappings.as_ref()).map(|m| {
+        let actual: Ports = app.port_definitions.iter().map(|d| d.port).collect();
+        assert_eq!(actual, ports, "{body}");
+        let actual = app.container.as_ref().and_then(|c| c.port_mappings.as_ref()).map(|m| {
             m.iter().map(|m| (m.container_port, m.host_port, m.service_port)).collect::<Vec<_>>()
         });
-        assert_eq!(found, mappings, "{body}");
+        assert_eq!(actual, mappings, "{body}");
     }
 }
 
@@ -207,12 +207,12 @@ fn updates_merge_what_is_given() {
     let env = change(&base, &json!({"env": {"C": "3"}})).unwrap();
     assert_eq!(env.env.keys().collect::<Vec<_>>(), ["C"]);
     assert_eq!((env.cmd.as_deref(), env.labels.len()), (Some("sleep 1"), 1));
-    let nothing = change(
+    let unchanged = change(
         &base,
         &json!({"cmd": null, "args": null, "user": null, "container": null, "cpus": null,
         "labels": null, "acceptedResourceRoles": null, "taskKillGracePeriodSeconds": null}),
     );
-    assert_eq!(nothing.unwrap().config(), base.config());
+    assert_eq!(unchanged.unwrap().config(), base.config());
     let with_args = change(&base, &json!({"cmd": null, "args": ["sleep", "1"]})).unwrap();
     assert_eq!((with_args.cmd.as_ref(), with_args.args.as_ref().map(Vec::len)), (None, Some(2)));
     let line = change(&with_args, &json!({"cmd": "sleep 2"})).unwrap();
@@ -227,16 +227,17 @@ fn updates_merge_what_is_given() {
         (bridged.networks.as_slice(), bridged.port_definitions.len()),
         ([Network::Bridge].as_slice(), 0)
     );
-    let same = change(&bridged, &json!({"container": {"docker": {"image": "j"}}})).unwrap();
+    let still_bridged =
+        change(&bridged, &json!({"container": {"docker": {"image": "j"}}})).unwrap();
     assert_eq!(
-        (same.networks, same.container.unwrap().port_mappings.unwrap().len()),
+        (still_bridged.networks, still_bridged.container.unwrap().port_mappings.unwrap().len()),
         (vec![Network::Bridge], 1)
     );
     let image = change(&bridged, &json!({"container": null, "cmd": "", "instances": 2})).unwrap();
     assert_eq!((&image.container, image.cmd.as_ref()), (&bridged.container, None));
-    let back = change(&bridged, &json!({"networks": [{"mode": "host"}]})).unwrap();
-    assert_eq!((back.port_mappings().len(), back.port_definitions.len()), (0, 1));
-    assert_eq!(validate::validate(&back), []);
+    let host_mode = change(&bridged, &json!({"networks": [{"mode": "host"}]})).unwrap();
+    assert_eq!((host_mode.port_mappings().len(), host_mode.port_definitions.len()), (0, 1));
+    assert_eq!(validate::validate(&host_mode), []);
     let fetch = change(&base, &json!({"fetch": []})).unwrap();
     assert_eq!((base.fetch[0].extract, fetch.fetch.len()), (true, 0));
     let error = change(&base, &json!({"version": "2015-01-01T00:00:00Z", "cpus": 1})).unwrap_err();

@@ -67,9 +67,9 @@ mod tests {
             app.cmd = Some(command);
             app
         };
-        let (first, two) = (app(1, "a", "x".into()), app(3, "b", "y".repeat(99)));
+        let (first, second) = (app(1, "a", "x".into()), app(3, "b", "y".repeat(99)));
         assert_eq!(
-            differences(&first, &two),
+            differences(&first, &second),
             ["cmd", "instances: 1 -> 3", "labels.tag: \"a\" -> \"b\""]
         );
         assert!(differences(&first, &first).is_empty());

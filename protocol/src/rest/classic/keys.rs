@@ -101,7 +101,7 @@ fn fits(value: &Value, shape: &Shape) -> bool {
             .iter()
             .all(|(key, value)| keys.iter().any(|(name, shape)| name == key && fits(value, shape))),
         (List(item), Value::Array(items)) => items.iter().all(|v| fits(v, item)),
-        (Either(first, other), value) => fits(value, first) || fits(value, other),
+        (Either(first, second), value) => fits(value, first) || fits(value, second),
         _ => false,
     }
 }

@@ -66,12 +66,12 @@ mod tests {
         let scale = group_update(&json!({"scaleBy": 1.5})).unwrap();
         assert_eq!(scale.scale_by_ppm, Field::Given(1_500_000));
 
-        let wrong = json!({
+        let invalid = json!({
             "apps": [{"cmd": "x"}, {"cmd": 7}], "scaleBy": -1,
             "groups": [{"apps": [{}, {"instances": "x"}]}, 3],
         });
         let paths: Vec<String> =
-            group_update(&wrong).unwrap_err().into_iter().map(|error| error.path).collect();
+            group_update(&invalid).unwrap_err().into_iter().map(|error| error.path).collect();
         let expected = ["/apps(1)/cmd", "/groups(0)/apps(1)/instances", "/groups(1)", "/scaleBy"];
         assert_eq!(paths, expected);
     }

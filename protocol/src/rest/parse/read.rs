@@ -31,18 +31,18 @@ impl Errors {
 }
 
 /// Builds a hint that states the expected type and the actual value.
-fn must_be(what: &str, value: &Value) -> Option<String> {
+fn must_be(expected: &str, value: &Value) -> Option<String> {
     const CHARS_MAX: usize = 40;
-    let found = match value {
+    let actual = match value {
         Value::Object(_) => "an object".to_string(),
         Value::Array(_) => "a list".to_string(),
         value => value.to_string(),
     };
-    let found = match found.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &found[..end]),
-        None => found,
+    let actual = match actual.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &actual[..end]),
+        None => actual,
     };
-    Some(format!("must be {what}, not {found}"))
+    Some(format!("must be {expected}, not {actual}"))
 }
 
 pub(super) fn text(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {

@@ -133,8 +133,8 @@ fn all_errors_are_reported_at_once() {
             "/healthChecks(0)/port",
         ]
     );
-    let many = json!({"args": vec![1; 100_000]});
-    assert_eq!(app_update(&many).unwrap_err().len(), 200);
+    let oversized = json!({"args": vec![1; 100_000]});
+    assert_eq!(app_update(&oversized).unwrap_err().len(), 200);
 }
 
 #[test]

@@ -40,11 +40,11 @@ pub fn unread_keys(kind: Kind, definition: &Value) -> Vec<String> {
     }
     // Skip keys under an invalid value. They were never read, and the API reports that value as an
     // error.
-    let wrong = |path: &str| errors.found.iter().any(|error| path.starts_with(&error.path));
+    let has_error = |path: &str| errors.found.iter().any(|error| path.starts_with(&error.path));
     let is_response_only =
         |path: &str| path.rsplit('/').next().is_some_and(|key| RESPONSE_ONLY_KEYS.contains(&key));
     let unread = errors.unread.iter().flatten();
-    unread.filter(|path| !is_response_only(path) && !wrong(path)).cloned().collect()
+    unread.filter(|path| !is_response_only(path) && !has_error(path)).cloned().collect()
 }
 
 #[cfg(test)]

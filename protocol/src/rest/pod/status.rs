@@ -232,8 +232,8 @@ fn networks(app: &App, task: &Task) -> Vec<NetworkStatusJson> {
 
 fn containers(pod: &Pod, task: &Task) -> Vec<ContainerStatusJson> {
     let observed = |name: &str| task.containers.iter().find(|c| c.status.name == name);
-    let both = pod.containers.iter().filter_map(|c| Some((c, observed(&c.name)?)));
-    both.map(|(defined, observed)| container(pod, task, defined, observed)).collect()
+    let pairs = pod.containers.iter().filter_map(|c| Some((c, observed(&c.name)?)));
+    pairs.map(|(defined, observed)| container(pod, task, defined, observed)).collect()
 }
 
 fn container(

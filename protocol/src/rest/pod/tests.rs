@@ -119,8 +119,8 @@ fn app_of(update: PodUpdate) -> App {
 #[test]
 fn a_pod_is_written_as_it_was_read() {
     let update = pod_update(&full()).unwrap();
-    let written = serde_json::to_value(pod(&app_of(update)).unwrap()).unwrap();
-    assert_eq!(written, full());
+    let serialized = serde_json::to_value(pod(&app_of(update)).unwrap()).unwrap();
+    assert_eq!(serialized, full());
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn every_error_is_reported_at_its_path() {
         "scheduling": {"placement": {"constraints": [{"fieldName": "a", "operator": "NEAR"}]},
                        "killSelection": "ANY"}
     });
-    let found: Vec<String> =
+    let paths: Vec<String> =
         pod_update(&body).unwrap_err().into_iter().map(|error| error.path).collect();
     for path in [
         "/id",
@@ -164,7 +164,7 @@ fn every_error_is_reported_at_its_path() {
         "/scheduling/placement/constraints(0)/operator",
         "/scheduling/killSelection",
     ] {
-        assert!(found.iter().any(|f| f == path), "{path} in {found:?}");
+        assert!(paths.iter().any(|f| f == path), "{path} in {paths:?}");
     }
     let missing = pod_update(&json!({"id": "/a"})).unwrap_err();
     assert_eq!(missing, [FieldError::new("/containers", "error.path.missing")]);

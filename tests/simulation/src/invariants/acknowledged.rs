@@ -16,13 +16,13 @@ impl Invariant for Acknowledged {
     fn check(&mut self, view: &WorldView) -> Result<(), String> {
         let writes = &view.world.client.acknowledged;
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { continue };
-            let leadership = inside.consensus.leadership().borrow().clone();
+            let Some(handles) = master.running() else { continue };
+            let leadership = handles.consensus.leadership().borrow().clone();
             let now = (view.world.nodes[node_index].incarnation, leadership.term, writes.len());
             if !leadership.is_leader || self.0.get(&node_index) == Some(&now) {
                 continue;
             }
-            let lost = inside.store.read(|state| {
+            let lost = handles.store.read(|state| {
                 let old = writes.iter().filter(|write| write.index <= state.applied_index);
                 let mut lost = old.filter(|write| !state.nodes.contains_key(&write.marker));
                 lost.next().cloned()
@@ -41,11 +41,11 @@ impl Invariant for Acknowledged {
     fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
         let client = &view.world.client;
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else {
+            let Some(handles) = master.running() else {
                 return Err(format!("{node_index} is down"));
             };
-            let is_leader = inside.consensus.is_leader();
-            inside.store.read(|state| {
+            let is_leader = handles.consensus.is_leader();
+            handles.store.read(|state| {
                 // A follower may not have received the last entries yet.
                 if state.applied_index < client.last_index && !is_leader {
                     return Ok(());
@@ -58,10 +58,10 @@ impl Invariant for Acknowledged {
                 for (id, expected) in &client.apps {
                     let ExpectedApp::Confirmed(desired) = expected else { continue };
                     let app = state.apps.get(id).map(|record| &record.app);
-                    let found = app.map(|app| (app.instances, app.cmd.clone()));
-                    if found != *desired {
+                    let actual = app.map(|app| (app.instances, app.cmd.clone()));
+                    if actual != *desired {
                         return Err(format!(
-                            "{id} is {found:?} on master {node_index}, not {desired:?}"
+                            "{id} is {actual:?} on master {node_index}, not {desired:?}"
                         ));
                     }
                 }

@@ -13,17 +13,17 @@ pub fn not_converged(view: &WorldView) -> Option<String> {
     let mut insides = Vec::new();
     for (node_index, master) in view.world.masters.iter().enumerate() {
         match master.running() {
-            Some(inside) => insides.push(inside),
+            Some(handles) => insides.push(handles),
             None => return Some(format!("master {node_index} is down")),
         }
     }
-    let leaders = insides.iter().filter(|inside| inside.consensus.is_leader()).count();
+    let leaders = insides.iter().filter(|handles| handles.consensus.is_leader()).count();
     if leaders != 1 {
         return Some(format!("{leaders} leaders"));
     }
     insides[0].store.read(|state| {
-        for (node_index, inside) in insides.iter().enumerate().skip(1) {
-            let differ = inside.store.read(|other| {
+        for (node_index, handles) in insides.iter().enumerate().skip(1) {
+            let differ = handles.store.read(|other| {
                 let lag = other.applied_index.abs_diff(state.applied_index);
                 lag > LAG_MAX || lag == 0 && other != state
             });

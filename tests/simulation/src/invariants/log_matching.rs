@@ -25,8 +25,8 @@ pub struct LogMatching {
 impl LogMatching {
     fn committed(&mut self, view: &WorldView) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { continue };
-            let applied = inside.store.read(|state| state.applied_index);
+            let Some(handles) = master.running() else { continue };
+            let applied = handles.store.read(|state| state.applied_index);
             let incarnation = view.world.nodes[node_index].incarnation;
             let from = self.checked_index.entry((node_index, incarnation)).or_default();
             if *from >= applied {
@@ -52,12 +52,12 @@ impl LogMatching {
     /// The whole log of a master, as digests.
     fn log(&mut self, disk: &FakeDisk) -> BTreeMap<u64, EntryDigest> {
         let entries = disk.raw_entries_after(0).into_iter();
-        let short = entries.map(|(index, bytes)| {
+        let digests = entries.map(|(index, bytes)| {
             let sum = digest(&bytes);
             let author = self.authors.entry(sum).or_insert_with(|| FakeDisk::author(index, bytes));
             (index, (*author, sum))
         });
-        short.collect()
+        digests.collect()
     }
 
     fn matching(&mut self, view: &WorldView) -> Result<(), String> {

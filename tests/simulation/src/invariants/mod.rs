@@ -34,10 +34,10 @@ impl CheckedIndexes {
         check: impl Fn(&State) -> Result<(), String>,
     ) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { continue };
+            let Some(handles) = master.running() else { continue };
             let looked =
                 self.0.entry((node_index, view.world.nodes[node_index].incarnation)).or_default();
-            inside.store.read(|state| {
+            handles.store.read(|state| {
                 if state.applied_index == *looked {
                     return Ok(());
                 }

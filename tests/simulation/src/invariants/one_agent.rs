@@ -14,7 +14,7 @@ impl Invariant for OneAgent {
 
     fn check(&mut self, view: &WorldView) -> Result<(), String> {
         let mut locations: BTreeMap<TaskId, usize> = BTreeMap::new();
-        let mut once: BTreeMap<String, TaskId> = BTreeMap::new();
+        let mut singletons: BTreeMap<String, TaskId> = BTreeMap::new();
         for (agent, node) in view.world.agents.iter().enumerate() {
             for (id, process) in node.host.running_containers() {
                 if let Some(other) = locations.insert(id.clone(), agent) {
@@ -25,7 +25,7 @@ impl Invariant for OneAgent {
                 if Kind::of(&process.app_id) != Some(Kind::Once) || process.restarted {
                     continue;
                 }
-                if let Some(other) = once.insert(process.app_id.clone(), id.clone()) {
+                if let Some(other) = singletons.insert(process.app_id.clone(), id.clone()) {
                     return Err(format!("{} runs as {other} and as {id}", process.app_id));
                 }
             }

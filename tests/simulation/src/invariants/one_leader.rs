@@ -22,8 +22,8 @@ impl Invariant for OneLeader {
 
     fn check(&mut self, view: &WorldView) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
-            let Some(inside) = master.running() else { continue };
-            let leadership = inside.consensus.leadership().borrow().clone();
+            let Some(handles) = master.running() else { continue };
+            let leadership = handles.consensus.leadership().borrow().clone();
             if !leadership.is_leader {
                 continue;
             }

@@ -39,23 +39,24 @@ fn histories_known_to_be_right_and_wrong() {
             vec![operation(Kind::Write(1), 0, End::Refused), read(1, 2, 3)],
         ),
     ];
-    for (name, right, history) in cases {
-        assert_eq!(check(&history, 0).is_ok(), right, "{name}: {:?}", check(&history, 0));
+    for (name, is_linearizable, history) in cases {
+        assert_eq!(check(&history, 0).is_ok(), is_linearizable, "{name}: {:?}", check(&history, 0));
     }
 }
 
 /// Try every order of the operations, with and without those of unknown outcome.
-fn brute_force(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bool {
+fn brute_force(history: &[Operation], value: Value, remaining: &mut Vec<usize>) -> bool {
     let must = |number: &usize| matches!(history[*number].end, End::Completed(_));
-    if !left.iter().any(must) {
+    if !remaining.iter().any(must) {
         return true;
     }
-    for at in 0..left.len() {
-        let number = left[at];
+    for at in 0..remaining.len() {
+        let number = remaining[at];
         let chosen = history[number];
         // A request that completed before this one began must come first.
-        let too_early =
-            left.iter().any(|n| history[*n].completed_at().is_some_and(|at| at < chosen.invoked));
+        let too_early = remaining
+            .iter()
+            .any(|n| history[*n].completed_at().is_some_and(|at| at < chosen.invoked));
         let after = match chosen.kind {
             Kind::Write(written) => written,
             Kind::Read(read) if read == value => value,
@@ -64,9 +65,9 @@ fn brute_force(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bo
         if too_early || chosen.end == End::Refused {
             continue;
         }
-        left.remove(at);
-        let found = brute_force(history, after, left);
-        left.insert(at, number);
+        remaining.remove(at);
+        let found = brute_force(history, after, remaining);
+        remaining.insert(at, number);
         if found {
             return true;
         }
@@ -78,20 +79,21 @@ fn brute_force(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bo
 fn any_history() -> impl Strategy<Value = Vec<Operation>> {
     let step = (any::<bool>(), 0u64..4, 0u64..12, 0u64..6, 0u8..8);
     prop::collection::vec(step, 0..7).prop_map(|all| {
-        let each = all.into_iter().enumerate();
-        each.map(|(number, (is_write, value, from, long, luck))| {
-            let kind = match is_write {
-                true => Kind::Write(number as u64 + 1),
-                false => Kind::Read(value),
-            };
-            let outcome = match (is_write, luck) {
-                (true, 0..3) => End::Unknown,
-                (true, 3) => End::Refused,
-                _ => End::Completed(from + long),
-            };
-            operation(kind, from, outcome)
-        })
-        .collect()
+        let numbered = all.into_iter().enumerate();
+        numbered
+            .map(|(number, (is_write, value, from, duration, luck))| {
+                let kind = match is_write {
+                    true => Kind::Write(number as u64 + 1),
+                    false => Kind::Read(value),
+                };
+                let outcome = match (is_write, luck) {
+                    (true, 0..3) => End::Unknown,
+                    (true, 3) => End::Refused,
+                    _ => End::Completed(from + duration),
+                };
+                operation(kind, from, outcome)
+            })
+            .collect()
     })
 }
 
@@ -129,8 +131,8 @@ fn right_history() -> impl Strategy<Value = Vec<Operation>> {
 proptest! {
     #[test]
     fn it_judges_as_trying_every_order_does(history in any_history()) {
-        let mut left: Vec<usize> = (0..history.len()).collect();
-        let expected = brute_force(&history, 0, &mut left);
+        let mut remaining: Vec<usize> = (0..history.len()).collect();
+        let expected = brute_force(&history, 0, &mut remaining);
         prop_assert_eq!(check(&history, 0).is_ok(), expected, "{:?}", check(&history, 0));
     }
 

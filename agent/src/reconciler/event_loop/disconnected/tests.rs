@@ -26,10 +26,10 @@ async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
         s.task_id.as_str() == id && s.state == TaskState::Running && s.restarts == times
     };
     let all = agent.until(|all| all.iter().any(is)).await;
-    let of_task: Vec<TaskStatus> =
+    let statuses: Vec<TaskStatus> =
         all.into_iter().filter(|status| status.task_id.as_str() == id).collect();
-    assert_eq!(of_task.len(), 1, "the terminal status must be withdrawn: {of_task:?}");
-    of_task.into_iter().next().unwrap()
+    assert_eq!(statuses.len(), 1, "the terminal status must be withdrawn: {statuses:?}");
+    statuses.into_iter().next().unwrap()
 }
 
 /// Crashes a task and waits for its restart. Any other restart that was due has happened by then.
@@ -48,9 +48,9 @@ async fn a_task_that_exits_while_disconnected_restarts_under_its_id() {
     agent.handle.acknowledge(vec![key_of(&before)]).await;
     agent.handle.set_connected(false).await;
     crash(&host, "a");
-    let again = restarted(&agent, "a", 1).await;
-    assert!(again.sequence > before.sequence);
-    assert!(again.message.contains("Command exited with status 3"), "{}", again.message);
+    let status = restarted(&agent, "a", 1).await;
+    assert!(status.sequence > before.sequence);
+    assert!(status.message.contains("Command exited with status 3"), "{}", status.message);
     // A task is restarted regardless of its exit status, even 0.
     host.exit("a", ContainerExit::Exited(exited(0, false)));
     restarted(&agent, "a", 2).await;
@@ -85,8 +85,8 @@ async fn acknowledged_exits_and_ordered_stops_are_not_restarted() {
     agent.until_state("unwanted", TaskState::Killed).await;
     agent.handle.set_connected(false).await;
     // No master acknowledged this task's exit, so none will replace it.
-    let again = restarted(&agent, "unheard", 1).await;
-    assert!(again.sequence > unheard.sequence);
+    let after_restart = restarted(&agent, "unheard", 1).await;
+    assert!(after_restart.sequence > unheard.sequence);
     wait_out_restart_delay(&agent, &host, "other").await;
     assert_eq!(count(&host, "create heard"), 1);
     assert_eq!(count(&host, "create unwanted"), 1);
@@ -132,8 +132,8 @@ async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
 
     host.with(|state| state.log.clear());
     let agent = Agent::start_disconnected(directory.path(), &host, "second boot").await;
-    let again = restarted(&agent, "a", 1).await;
-    assert!(again.message.contains("the node rebooted"), "{}", again.message);
+    let after_restart = restarted(&agent, "a", 1).await;
+    assert!(after_restart.message.contains("the node rebooted"), "{}", after_restart.message);
     assert_eq!((count(&host, "create a"), count(&host, "create told")), (1, 0));
     let at_hand = super::without_downloads(Arc::new(task));
     assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
@@ -238,8 +238,8 @@ async fn a_leased_task_runs_only_with_a_valid_lease() {
     assert!(!host.with(|state| state.leases.contains_key(&TaskId::new("b"))));
 
     agent.handle.set_connected(false).await;
-    let over = ExitRecord { lease_over: true, ..exited(143, true) };
-    host.exit("a", ContainerExit::Exited(over));
+    let lease_expired = ExitRecord { lease_over: true, ..exited(143, true) };
+    host.exit("a", ContainerExit::Exited(lease_expired));
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, LEASE_EXPIRED);
     wait_out_restart_delay(&agent, &host, "b").await;
@@ -286,9 +286,9 @@ async fn a_successor_starts_only_after_the_task_on_its_volume_has_exited() {
 async fn a_task_that_was_started_under_a_lease_keeps_it() {
     let directory = tempfile::tempdir().unwrap();
     let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
-    let mut of_older_master = stateful("db.1");
-    of_older_master.spec.disconnect.irreplaceable = false;
-    agent.assign(vec![of_older_master]).await;
+    let mut legacy_task = stateful("db.1");
+    legacy_task.spec.disconnect.irreplaceable = false;
+    agent.assign(vec![legacy_task]).await;
     agent.assign(vec![stateful("db.1")]).await;
     assert!(agent.handle.allocated.borrow().leased);
 }

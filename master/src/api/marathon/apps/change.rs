@@ -82,8 +82,8 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
         }
         wrong_type(details)
     })?;
-    if let Some(other) = wrong_kind_error(&request.body) {
-        return Err(ApiError::NotValid { details: vec![other] });
+    if let Some(error) = wrong_kind_error(&request.body) {
+        return Err(ApiError::NotValid { details: vec![error] });
     }
     let app = new_app(&update, request.now())?;
     let id = app.id.clone();
@@ -185,15 +185,15 @@ fn changes_for_updates(
     let partial = request.partial || !may_create;
     let mut changes: Vec<AppChange> = Vec::new();
     let mut latest = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (index, update) in updates.iter().enumerate() {
         let path = format!("/({index})");
-        if !update.id.is_given() {
+        if !update.id.is_specified() {
             return Err(ApiError::Argument("App Update must have app id set".into()));
         }
         let id = match own_id(update, &path) {
             Err(ApiError::NotValid { details }) => {
-                wrong.extend(details);
+                errors.extend(details);
                 continue;
             }
             id => id?,
@@ -221,11 +221,11 @@ fn changes_for_updates(
                 latest.insert(id, changes.len());
                 changes.push(change);
             }
-            Err(ApiError::NotValid { details }) => wrong.extend(details),
+            Err(ApiError::NotValid { details }) => errors.extend(details),
             Err(other) => return Err(other),
         }
     }
-    if wrong.is_empty() { Ok(changes) } else { Err(ApiError::NotValid { details: wrong }) }
+    if errors.is_empty() { Ok(changes) } else { Err(ApiError::NotValid { details: errors }) }
 }
 
 /// `POST /v2/apps/{id}/restart`.
@@ -264,10 +264,10 @@ fn change_for_update(
 ) -> Result<AppChange, ApiError> {
     if let Some(version) = update.rollback() {
         let record = record.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-        let earlier = record.at_version(version).cloned();
-        let earlier = earlier.ok_or(ApiError::VersionUnknown(id, version))?;
-        check_change(current, &earlier, path)?;
-        return Ok(AppChange::Update(earlier));
+        let previous = record.at_version(version).cloned();
+        let previous = previous.ok_or(ApiError::VersionUnknown(id, version))?;
+        check_change(current, &previous, path)?;
+        return Ok(AppChange::Update(previous));
     }
     let base = current.filter(|_| partial);
     let app = definition(update, id, (base, current), now, path)?;
@@ -326,11 +326,11 @@ fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
 /// Detects a group or pod definition sent to an app endpoint. The usual error about a missing
 /// command would be misleading.
 fn wrong_kind_error(body: &Value) -> Option<FieldError> {
-    let has = |key: &str| body.get(key).is_some_and(Value::is_array);
+    let has_array = |key: &str| body.get(key).is_some_and(Value::is_array);
     if ["cmd", "args", "container"].iter().any(|key| body.get(key).is_some()) {
         return None;
     }
-    let hint = match (has("apps") || has("groups"), has("containers")) {
+    let hint = match (has_array("apps") || has_array("groups"), has_array("containers")) {
         (true, _) => "this is a group definition. Send it to /v2/groups",
         (_, true) => "this is a pod definition. Send it to /v2/pods",
         _ => return None,

@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn embeds_by_any_prefix() {
-        let of =
+        let parse =
             |query: &str| Embed::of_list(&Query::of(&format!("/v2/apps?{query}").parse().unwrap()));
         let none = Embed::default();
         let rows = [
@@ -100,8 +100,8 @@ mod tests {
             ("embed=apps.failures", Embed { tasks: true, last_failure: true, ..none }),
             ("embed=apps.counts&embed=apps.deployments&embed=count&embed=x", none),
         ];
-        for (query, want) in rows {
-            assert_eq!(of(query), want, "{query}");
+        for (query, expected) in rows {
+            assert_eq!(parse(query), expected, "{query}");
         }
     }
 }

@@ -113,11 +113,11 @@ impl Filter {
     }
 
     fn matches(&self, app: &App) -> bool {
-        let has = |text: Option<&str>, part: &Option<String>| {
+        let contains = |text: Option<&str>, part: &Option<String>| {
             part.as_ref().is_none_or(|p| text.is_some_and(|t| t.to_lowercase().contains(p)))
         };
-        has(app.cmd.as_deref(), &self.cmd)
-            && has(Some(app.id.as_str()), &self.id)
+        contains(app.cmd.as_deref(), &self.cmd)
+            && contains(Some(app.id.as_str()), &self.id)
             && self.labels.iter().all(|selector| selector.selects(&app.labels))
     }
 }

@@ -47,16 +47,16 @@ struct LifeTime {
 /// Computes the statistics for an app's `tasks`.
 pub(super) fn task_stats(record: &AppRecord, tasks: &[(&Instance, &Task)], now: Time) -> TaskStats {
     let last_scaling = record.app.last_scaling;
-    let of = |predicate: &dyn Fn(Time) -> bool| {
-        let chosen: Vec<&Task> =
+    let bucket = |predicate: &dyn Fn(Time) -> bool| {
+        let matching: Vec<&Task> =
             tasks.iter().filter(|(i, _)| predicate(i.version)).map(|(_, t)| *t).collect();
-        (!chosen.is_empty()).then(|| Bucket { stats: stats(&chosen, now) })
+        (!matching.is_empty()).then(|| Bucket { stats: stats(&matching, now) })
     };
     TaskStats {
-        started_after_last_scaling: of(&|version| version >= last_scaling),
-        with_latest_config: of(&|version| record.is_current(version)),
-        with_outdated_config: of(&|version| !record.is_current(version)),
-        total_summary: of(&|_| true),
+        started_after_last_scaling: bucket(&|version| version >= last_scaling),
+        with_latest_config: bucket(&|version| record.is_current(version)),
+        with_outdated_config: bucket(&|version| !record.is_current(version)),
+        total_summary: bucket(&|_| true),
     }
 }
 
@@ -110,15 +110,15 @@ mod tests {
             state.instances_of(&id).map(|i| (i, i.task.as_ref().unwrap())).collect();
         let stats = task_stats(&state.apps[&id], &tasks, Time(9000));
         let one_task = r#"{"stats":{"counts":{"staged":0,"running":1,"healthy":0,"unhealthy":0},"lifeTime":{"averageSeconds":5.0,"medianSeconds":5.0}}}"#;
-        let two = one_task.replace("\"running\":1", "\"running\":2");
+        let two_tasks = one_task.replace("\"running\":1", "\"running\":2");
         assert_eq!(
             serde_json::to_string(&stats).unwrap(),
             format!(
-                r#"{{"startedAfterLastScaling":{one_task},"withLatestConfig":{one_task},"withOutdatedConfig":{one_task},"totalSummary":{two}}}"#
+                r#"{{"startedAfterLastScaling":{one_task},"withLatestConfig":{one_task},"withOutdatedConfig":{one_task},"totalSummary":{two_tasks}}}"#
             )
         );
-        let none = serde_json::to_string(&task_stats(&state.apps[&id], &[], Time(0))).unwrap();
-        assert_eq!(none, "{}");
+        let empty = serde_json::to_string(&task_stats(&state.apps[&id], &[], Time(0))).unwrap();
+        assert_eq!(empty, "{}");
     }
 
     #[test]

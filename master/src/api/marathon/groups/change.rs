@@ -41,10 +41,10 @@ pub(crate) async fn create(
     if call.api().store.read(|state| state.group(&id).is_some()) {
         return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
     }
-    let mut work = compute_changes(call, &update, &id)?;
+    let mut changes = compute_changes(call, &update, &id)?;
     // Use `Create` so that the state machine rejects the change if the group was created
     // concurrently.
-    for change in &mut work.groups {
+    for change in &mut changes.groups {
         if let GroupChange::Put { id: put, dependencies } = change
             && *put == id
         {
@@ -52,7 +52,7 @@ pub(crate) async fn create(
             *change = GroupChange::Create { id: id.clone(), dependencies };
         }
     }
-    let started = start(call, &id, work).await?;
+    let started = start(call, &id, changes).await?;
     let mut response = change::result(StatusCode::CREATED, &started);
     if let Ok(location) = HeaderValue::try_from(format!("http://{}/v2/groups{id}", call.host())) {
         response.headers_mut().insert(header::LOCATION, location);
@@ -73,18 +73,18 @@ pub(crate) async fn put(
     // stop all of its apps.
     let id = own_id(&update, &path)?.unwrap_or(path);
     let _guard = call.shared.edit_locks.lock_all().await;
-    let work = compute_changes(call, &update, &id)?;
+    let changes = compute_changes(call, &update, &id)?;
     if call.query.flag("dryRun", false) {
-        let none = DeploymentId::new("");
-        authorization::permit(call, &command(&none, &id, work.clone(), false))?;
+        let placeholder_id = DeploymentId::new("");
+        authorization::permit(call, &command(&placeholder_id, &id, changes.clone(), false))?;
         let plan = call
             .api()
             .store
-            .read(|state| state_machine::preview(state, &work.groups, &work.apps))
+            .read(|state| state_machine::preview(state, &changes.groups, &changes.apps))
             .map_err(crate::propose::ProposeError::from)?;
         return Ok(reply::json(StatusCode::OK, &steps(&plan)));
     }
-    let started = start(call, &id, work).await?;
+    let started = start(call, &id, changes).await?;
     if update.scale_by_ppm.given() == Some(&0) {
         let apps: Vec<AppId> = call
             .api()
@@ -98,8 +98,8 @@ pub(crate) async fn put(
 /// `DELETE /v2/groups/{id}`: removes the group and its contents. With `wipe`, also deletes their
 /// data.
 pub(crate) async fn delete(call: &RequestContext, id: GroupId) -> Result<Reply, ApiError> {
-    let work = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
-    let started = start(call, &id, work).await?;
+    let changes = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
+    let started = start(call, &id, changes).await?;
     let prefix = id.prefix();
     change::wipe(call, |app| app.0.starts_with(&prefix)).await?;
     Ok(change::result(StatusCode::OK, &started))
@@ -154,19 +154,19 @@ fn compute_changes(
     let not_valid = |details| ApiError::NotValid { details };
     check_exclusive(update).map_err(not_valid)?;
     let store = &call.api().store;
-    let compact = |work: GroupChanges| {
+    let compact = |changes: GroupChanges| {
         if store.read(|state| state.level) < level::LARGE_INPUT {
-            return work;
+            return changes;
         }
-        let apps = work.apps.into_iter();
+        let apps = changes.apps.into_iter();
         let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
-        GroupChanges { apps, groups: work.groups }
+        GroupChanges { apps, groups: changes.groups }
     };
     if let Some(version) = update.version.given() {
-        let (now, then) = store.read(|state| (state.root(), state.root_at(*version)));
-        let then =
-            require_version(&then, id, *version).map_err(|e| ApiError::Argument(e.to_string()))?;
-        return Ok(compact(restore(&now, id, &then)));
+        let (now, previous) = store.read(|state| (state.root(), state.root_at(*version)));
+        let previous = require_version(&previous, id, *version)
+            .map_err(|e| ApiError::Argument(e.to_string()))?;
+        return Ok(compact(restore(&now, id, &previous)));
     }
     if let Some(factor) = update.scale_by_ppm.given() {
         let root = store.read(|state| existing(state, id))?;
@@ -176,12 +176,12 @@ fn compute_changes(
     define(update, id, &root, store.now()).map_err(not_valid)
 }
 
-fn command(id: &DeploymentId, group: &GroupId, work: GroupChanges, force: bool) -> Command {
+fn command(id: &DeploymentId, group: &GroupId, changes: GroupChanges, force: bool) -> Command {
     Command::ChangeGroup {
         deployment_id: id.clone(),
         group: group.clone(),
-        groups: work.groups,
-        apps: work.apps,
+        groups: changes.groups,
+        apps: changes.apps,
         force,
         replaces: None,
     }
@@ -190,12 +190,12 @@ fn command(id: &DeploymentId, group: &GroupId, work: GroupChanges, force: bool) 
 async fn start(
     call: &RequestContext,
     group: &GroupId,
-    work: GroupChanges,
+    changes: GroupChanges,
 ) -> Result<StartedDeployment, ApiError> {
     let (api, force) = (call.api(), call.query.flag("force", false));
     let id = DeploymentId::new(Uuid::new_v4().to_string());
     let committed =
-        change::commit(call, command(&id, group, work, force)).await.inspect_err(|error| {
+        change::commit(call, command(&id, group, changes, force)).await.inspect_err(|error| {
             api.events.publish(EventBody::GroupChangeFailed {
                 group_id: group.0.clone(),
                 version: timestamp::format(api.store.now()),

@@ -61,8 +61,8 @@ pub(crate) fn apps(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiErro
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let apps: Vec<AppInfo> = call.api().store.read(|state| {
         state.group(id).ok_or_else(|| unknown(id))?;
-        let below = state.apps_below(id);
-        let apps = below.filter(|(_, record)| !record.app.is_pod());
+        let descendants = state.apps_below(id);
+        let apps = descendants.filter(|(_, record)| !record.app.is_pod());
         Ok::<_, ApiError>(apps.map(|(_, r)| app_info(state, r, embed, now)).collect())
     })?;
     Ok(reply::json(StatusCode::OK, &apps))
@@ -158,9 +158,9 @@ mod tests {
             ("embed=group.apps&embed=group.pods", GroupEmbed { groups: false, ..all }),
             ("embed=group.apps.tasks", GroupEmbed { apps: true, ..none }),
         ];
-        for (query, want) in rows {
+        for (query, expected) in rows {
             let query = Query::of(&format!("/v2/groups?{query}").parse().unwrap());
-            assert_eq!(GroupEmbed::of(&query), want);
+            assert_eq!(GroupEmbed::of(&query), expected);
         }
     }
 }

@@ -29,8 +29,8 @@ pub(crate) fn get(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> 
 /// `GET /v2/pods/::status`: includes removed pods whose last instances are still stopping.
 pub(crate) fn statuses(call: &RequestContext) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
-        let leaving = state.terminating.values().filter(|record| record.app.is_pod());
-        let all = state.pods().chain(leaving);
+        let terminating = state.terminating.values().filter(|record| record.app.is_pod());
+        let all = state.pods().chain(terminating);
         all.filter_map(|record| current_status(state, record)).collect()
     });
     Ok(reply::json(StatusCode::OK, &all))
@@ -75,8 +75,8 @@ pub(crate) fn version(call: &RequestContext, id: &AppId, at: &str) -> Result<Rep
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let found = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
-        let then = record.at_version(time).and_then(pod);
-        then.ok_or_else(|| ApiError::PodVersionUnknown(id.clone(), time))
+        let definition = record.at_version(time).and_then(pod);
+        definition.ok_or_else(|| ApiError::PodVersionUnknown(id.clone(), time))
     })?;
     Ok(reply::json(StatusCode::OK, &found))
 }

@@ -97,23 +97,23 @@ pub(crate) async fn delete(call: &RequestContext, body: Body) -> Result<Reply, A
 
 /// Parses `{"ids":[...]}`. Unknown task ids are accepted, but malformed ids are rejected.
 fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
-    let wrong = |path: String, code: &str| ApiError::WrongType {
+    let type_error = |path: String, code: &str| ApiError::WrongType {
         details: vec![FieldError::new(path, code)],
     };
     let ids = match body.get("ids") {
         Some(Value::Array(ids)) => ids,
-        Some(_) => return Err(wrong("/ids".into(), "error.expected.jsarray")),
-        None => return Err(wrong("/ids".into(), "error.path.missing")),
+        Some(_) => return Err(type_error("/ids".into(), "error.expected.jsarray")),
+        None => return Err(type_error("/ids".into(), "error.path.missing")),
     };
-    let read = |(index, id): (usize, &Value)| {
+    let parse_id = |(index, id): (usize, &Value)| {
         let id = id
             .as_str()
-            .ok_or_else(|| wrong(format!("/ids({index})"), "error.expected.jsstring"))?;
+            .ok_or_else(|| type_error(format!("/ids({index})"), "error.expected.jsstring"))?;
         let formed =
             id.rsplit_once(['.', '_']).is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());
         formed.then(|| TaskId::new(id)).ok_or_else(|| ApiError::TaskIdUnparsable(id.to_string()))
     };
-    ids.iter().enumerate().map(read).collect()
+    ids.iter().enumerate().map(parse_id).collect()
 }
 
 async fn kill_many(
@@ -205,14 +205,14 @@ mod tests {
             (r#"[]"#, r#"[FieldError { path: "/ids", errors: ["error.path.missing"] }]"#),
             (r#"{"ids":["x"]}"#, "unparsable x"),
         ];
-        for (body, want) in rows {
-            let got = match task_ids(&serde_json::from_str(body).unwrap()) {
+        for (body, expected) in rows {
+            let actual = match task_ids(&serde_json::from_str(body).unwrap()) {
                 Ok(ids) => format!("ok {}", ids.len()),
                 Err(ApiError::WrongType { details }) => format!("{details:?}"),
                 Err(ApiError::TaskIdUnparsable(id)) => format!("unparsable {id}"),
                 Err(other) => panic!("{other}"),
             };
-            assert_eq!(got, want, "{body}");
+            assert_eq!(actual, expected, "{body}");
         }
     }
 }

@@ -30,9 +30,10 @@ pub(crate) fn below(call: &RequestContext, prefix: String) -> Result<Reply, ApiE
 
 /// Responds with a task list in the format that the client prefers.
 fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
-    let form = accept::negotiate(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
+    let media_type =
+        accept::negotiate(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
     let store = &call.api().store;
-    if form == TEXT {
+    if media_type == TEXT {
         let text = store.read(|state| {
             scope.check(state)?;
             let apps =

@@ -64,12 +64,12 @@ fn address(app: &App, task: &Task, index: usize, networks: &[&str]) -> Option<St
 }
 
 fn is_shown(app: &App, mapping: &PortMapping, networks: &[&str]) -> bool {
-    let of_app = app.networks.iter().filter_map(|network| match network {
+    let app_networks = app.networks.iter().filter_map(|network| match network {
         Network::Container { name, .. } => name.as_deref(),
         _ => None,
     });
     let network_names: Vec<&str> = match mapping.network_names.is_empty() {
-        true => of_app.collect(),
+        true => app_networks.collect(),
         false => mapping.network_names.iter().map(String::as_str).collect(),
     };
     network_names.iter().any(|name| networks.contains(&"*") || networks.contains(name))

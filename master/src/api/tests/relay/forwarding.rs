@@ -70,21 +70,22 @@ async fn chunked_and_large_bodies_are_forwarded() {
     let created = follower.tcp().await.request("POST", "/v2/apps", &[JSON], body).await;
     assert_eq!(created.status, 201, "{}", created.text);
     // A body that is too large to buffer for a retry.
-    let long = format!(r#"{{"id":"b","cmd":"true","labels":{{"x":"{}"}}}}"#, "x".repeat(1 << 20));
-    let created = follower.request("POST", "/v2/apps", &long).await;
+    let large_body =
+        format!(r#"{{"id":"b","cmd":"true","labels":{{"x":"{}"}}}}"#, "x".repeat(1 << 20));
+    let created = follower.request("POST", "/v2/apps", &large_body).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    let listed = follower.get("/v2/apps/b").await;
-    assert_eq!(listed.json()["app"]["labels"]["x"].as_str().map(str::len), Some(1 << 20));
+    let fetched = follower.get("/v2/apps/b").await;
+    assert_eq!(fetched.json()["app"]["labels"]["x"].as_str().map(str::len), Some(1 << 20));
     // A body over the limit, with and without Content-Length.
     let message =
         format!(r#"{{"message":"the request body exceeds the limit of {BODY_BYTES_MAX} bytes"}}"#);
-    for announced in [true, false] {
+    for has_length in [true, false] {
         let chunk = Bytes::from(vec![b'x'; 1 << 20]);
         let chunks = std::iter::repeat_n(chunk, 20).map(Ok::<_, String>);
         let body = Body::from_stream(futures_util::stream::iter(chunks));
         let length = (20 << 20).to_string();
         let headers = [("Content-Length", length.as_str())];
-        let headers = if announced { &headers[..] } else { &[] };
+        let headers = if has_length { &headers[..] } else { &[] };
         let response = follower.tcp().await.request("POST", "/v2/apps", headers, body).await;
         assert_eq!((response.status, response.text.as_str()), (413, message.as_str()));
     }
@@ -94,8 +95,9 @@ async fn chunked_and_large_bodies_are_forwarded() {
 #[tokio::test]
 async fn responses_are_compressed_once() {
     let Pair { follower, .. } = Pair::start().await;
-    let long = format!(r#"{{"id":"b","cmd":"true","labels":{{"x":"{}"}}}}"#, "x".repeat(5000));
-    assert_eq!(follower.request("POST", "/v2/apps", &long).await.status, 201);
+    let large_body =
+        format!(r#"{{"id":"b","cmd":"true","labels":{{"x":"{}"}}}}"#, "x".repeat(5000));
+    assert_eq!(follower.request("POST", "/v2/apps", &large_body).await.status, 201);
     let mut client = follower.tcp().await;
     let uncompressed = client.request("GET", "/v2/apps", &[], "").await;
     assert_eq!(uncompressed.header("content-encoding"), "");
@@ -197,9 +199,9 @@ async fn a_request_is_retried_on_the_new_leader() {
 
     // The leader loses its leadership while it handles the request.
     *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);
-    let other = r#"{"id":"b","cmd":"true"}"#;
-    assert_eq!(follower.request("POST", "/v2/apps", other).await.status, 201);
+    let second_app = r#"{"id":"b","cmd":"true"}"#;
+    assert_eq!(follower.request("POST", "/v2/apps", second_app).await.status, 201);
     *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);
-    assert_eq!(leader.request("PUT", "/v2/apps/b", other).await.status, 200);
+    assert_eq!(leader.request("PUT", "/v2/apps/b", second_app).await.status, 200);
     assert_eq!(leader.masters.leader_route().borrow().clone(), LeaderRoute::Local { term: 1 });
 }

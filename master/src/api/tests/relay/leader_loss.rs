@@ -66,11 +66,11 @@ async fn a_read_that_loses_its_leader_is_retried() {
 async fn a_silent_connection_is_abandoned_when_the_leader_changes() {
     let Pair { leader: _leader, follower: node } = Pair::start().await;
     let mut requests = fake_leader(&node, "", true).await;
-    let (read, ()) = tokio::join!(node.get("/v2/apps"), async {
+    let (response, ()) = tokio::join!(node.get("/v2/apps"), async {
         requests.recv().await.unwrap();
         node.masters.set(at("leader"));
     });
-    assert_eq!(read.status, 200);
+    assert_eq!(response.status, 200);
     node.masters.set(at("doomed"));
     let (write, ()) = tokio::join!(node.request("POST", "/v2/apps", APP), async {
         requests.recv().await.unwrap();

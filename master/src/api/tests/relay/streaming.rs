@@ -80,8 +80,8 @@ async fn events_arrive_as_they_happen_and_name_the_client() {
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     let mut body = response.into_body();
     let mut text = String::new();
-    let mut until = async |what: &str| {
-        while !text.contains(what) {
+    let mut until = async |needle: &str| {
+        while !text.contains(needle) {
             let frame = body.frame().await.unwrap().unwrap();
             text += std::str::from_utf8(frame.data_ref().unwrap()).unwrap();
         }

@@ -15,10 +15,10 @@ fn unknown(request: &str) -> Line {
 }
 
 fn list(name: &'static str, query: &str, ids: &[&str]) -> Line {
-    let found = line(name, format!("GET /v2/apps{query}"), 200);
+    let base = line(name, format!("GET /v2/apps{query}"), 200);
     let pointers = ["/apps/0/id", "/apps/1/id", "/apps/2/id", "/apps/3/id", "/apps/4/id"];
-    let found = ids.iter().zip(pointers).fold(found, |line, (id, at)| line.is(at, *id));
-    found.lacks(pointers[ids.len()])
+    let base = ids.iter().zip(pointers).fold(base, |line, (id, at)| line.is(at, *id));
+    base.lacks(pointers[ids.len()])
 }
 
 #[tokio::test]
@@ -169,14 +169,14 @@ async fn post_v2_apps() {
 
 #[tokio::test]
 async fn put_and_patch_v2_apps() {
-    let both = json!([{ "id": "/web", "instances": 3 }, { "id": "x/new", "cmd": "sleep 5" }]);
+    let two_apps = json!([{ "id": "/web", "instances": 3 }, { "id": "x/new", "cmd": "sleep 5" }]);
     let unknown = json!([{ "id": "/web", "instances": 3 }, { "id": "/nope", "instances": 1 }]);
-    let busy = json!([{ "id": "/busy", "instances": 3 }]);
+    let locked = json!([{ "id": "/busy", "instances": 3 }]);
     let scale = r#"[{"id":"/web","instances":3}]"#;
     table([
-        line("creates and updates in one", "PUT /v2/apps", 200).body(&both).deploys(),
+        line("creates and updates in one", "PUT /v2/apps", 200).body(&two_apps).deploys(),
         line("what was kept", "GET /v2/apps/web", 200)
-            .after("PUT /v2/apps", &both)
+            .after("PUT /v2/apps", &two_apps)
             .is("/app/instances", 3)
             .is("/app/env", json!({ "A": "1" })),
         line("partialUpdate=False replaces", "GET /v2/apps/web", 200)
@@ -195,14 +195,14 @@ async fn put_and_patch_v2_apps() {
             .part(r#""path":"/(1)""#)
             .part(r#""path":"/(2)/"#),
         line("no array", "PUT /v2/apps", 422).body("{}").part("error.expected.jsarray"),
-        line("a locked one", "PUT /v2/apps", 409).body(&busy).is("/deployments/0/id", HELD),
-        line("a locked one, forced", "PUT /v2/apps?force=true", 200).body(&busy).deploys(),
+        line("a locked one", "PUT /v2/apps", 409).body(&locked).is("/deployments/0/id", HELD),
+        line("a locked one, forced", "PUT /v2/apps?force=true", 200).body(&locked).deploys(),
         line("PATCH changes", "PATCH /v2/apps", 200).body(scale).deploys(),
         line("PATCH never creates", "PATCH /v2/apps", 404)
             .body(unknown)
             .message("App '/nope' does not exist"),
-        line("PATCH, locked", "PATCH /v2/apps", 409).body(&busy).has("/deployments/0/id"),
-        line("PATCH, forced", "PATCH /v2/apps?force=TRUE", 200).body(&busy).deploys(),
+        line("PATCH, locked", "PATCH /v2/apps", 409).body(&locked).has("/deployments/0/id"),
+        line("PATCH, forced", "PATCH /v2/apps?force=TRUE", 200).body(&locked).deploys(),
     ])
     .await;
 }

@@ -27,9 +27,9 @@ fn full_definition(fields: Value) -> Value {
     body
 }
 
-pub(super) fn docker(rest: Value) -> Value {
+pub(super) fn docker(fields: Value) -> Value {
     let mut docker = json!({ "image": "busybox" });
-    docker.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
+    docker.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     json!({ "type": "DOCKER", "docker": docker })
 }
 

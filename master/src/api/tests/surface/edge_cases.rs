@@ -6,15 +6,15 @@ use super::table;
 use serde_json::{Value, json};
 
 /// A container without an image.
-fn mesos(rest: Value) -> Value {
+fn mesos(fields: Value) -> Value {
     let mut app = json!({ "cmd": "sleep 5", "container": { "type": "MESOS" } });
-    app["container"].as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
+    app["container"].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     app
 }
 
-fn volume(rest: Value) -> Value {
+fn volume(fields: Value) -> Value {
     let mut volume = json!({ "containerPath": "data", "mode": "RW" });
-    volume.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
+    volume.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     mesos(json!({ "volumes": [volume] }))
 }
 
@@ -91,7 +91,7 @@ async fn amounts_and_their_bounds() {
 
 #[tokio::test]
 async fn commands_secrets_and_files() {
-    let long = format!("http://h/{}", "x".repeat(1024));
+    let long_uri = format!("http://h/{}", "x".repeat(1024));
     table([
         refused("a command of one letter", json!({ "cmd": "x" }), r#""path":"/cmd""#),
         refused("args that are no list", json!({ "args": "x" }), r#""path":"/args""#),
@@ -109,7 +109,7 @@ async fn commands_secrets_and_files() {
             json!({ "secrets": { "s": { "source": "" } } }),
             "/secrets/s/source",
         ),
-        refused("a long uri", json!({ "fetch": [{ "uri": long }] }), "/fetch(0)/uri"),
+        refused("a long uri", json!({ "fetch": [{ "uri": long_uri }] }), "/fetch(0)/uri"),
         refused(
             "a uri with a space",
             json!({ "fetch": [{ "uri": "http://h/a b" }] }),
@@ -139,9 +139,10 @@ async fn commands_secrets_and_files() {
 
 #[tokio::test]
 async fn networks_ports_and_checks() {
-    let two = json!([{ "mode": "container", "name": "a" }, { "mode": "container", "name": "b" }]);
+    let two_networks =
+        json!([{ "mode": "container", "name": "a" }, { "mode": "container", "name": "b" }]);
     let on_two = |mapping: Value| {
-        with(mesos(json!({ "portMappings": [mapping] })), json!({ "networks": two }))
+        with(mesos(json!({ "portMappings": [mapping] })), json!({ "networks": two_networks }))
     };
     let check = |check: Value| json!({ "healthChecks": [check] });
     let named_port = json!({ "portDefinitions": [{ "name": "http-api" }] });

@@ -124,10 +124,10 @@ async fn codes_of_wrong_types() {
 
 #[tokio::test]
 async fn allowed_origins_may_read() {
-    let some =
+    let setup =
         || Setup { allow_origins: vec!["http://a".into(), "http://b".into()], ..Setup::default() };
     table_on(
-        some,
+        setup,
         [
             line("the page that asks", "GET /v2/apps", 200)
                 .with("Origin", "http://b")

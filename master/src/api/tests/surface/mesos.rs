@@ -32,11 +32,12 @@ async fn mesos_master_endpoints_are_served() {
 
 #[tokio::test]
 async fn mesos_dns_resolves_the_masters() {
-    let found = |name: &str| json!([{ "host": format!("{name}."), "ip": "127.0.0.1" }]);
+    let records = |name: &str| json!([{ "host": format!("{name}."), "ip": "127.0.0.1" }]);
     table([
-        line("masters", "GET /mesos_dns/v1/hosts/master.mesos", 200).is("", found("master.mesos")),
+        line("masters", "GET /mesos_dns/v1/hosts/master.mesos", 200)
+            .is("", records("master.mesos")),
         line("the leader", "GET /mesos_dns/v1/hosts/leader.mesos.", 200)
-            .is("", found("leader.mesos")),
+            .is("", records("leader.mesos")),
         line("another", "GET /mesos_dns/v1/hosts/web.mesos", 200)
             .is("", json!([{ "host": "", "ip": "" }])),
     ])

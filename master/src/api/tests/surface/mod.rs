@@ -111,8 +111,8 @@ impl Line {
         self.keys("", "deploymentId version").header("marathon-deployment-id", UUID)
     }
 
-    fn want(mut self, want: Expectation) -> Self {
-        self.expectations.push(want);
+    fn want(mut self, expectation: Expectation) -> Self {
+        self.expectations.push(expectation);
         self
     }
 }
@@ -126,7 +126,7 @@ async fn table(lines: impl IntoIterator<Item = Line>) {
 }
 
 async fn table_on(setup: impl Fn() -> Setup, lines: impl IntoIterator<Item = Line>) {
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for line in lines {
         let node = Node::set_up(setup()).await;
         node.edit(seed);
@@ -135,16 +135,22 @@ async fn table_on(setup: impl Fn() -> Setup, lines: impl IntoIterator<Item = Lin
             assert!(response.status < 300, "{}: {request}: {}", line.name, response.text);
         }
         let response = send(&node, &line.request, &line.headers, &line.body).await;
-        let mut report = |what: String| {
-            wrong.push(format!("{} ({}): {what}\n    {}", line.name, line.request, response.text));
+        let mut report = |message: String| {
+            failures.push(format!(
+                "{} ({}): {message}\n    {}",
+                line.name, line.request, response.text
+            ));
         };
         if response.status != line.status {
             report(format!("status {} instead of {}", response.status, line.status));
             continue;
         }
-        line.expectations.iter().filter_map(|want| want.mismatch(&response)).for_each(&mut report);
+        line.expectations
+            .iter()
+            .filter_map(|expectation| expectation.mismatch(&response))
+            .for_each(&mut report);
     }
-    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(failures.is_empty(), "{} wrong:\n{}", failures.len(), failures.join("\n"));
 }
 
 async fn send(node: &Node, request: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
@@ -160,13 +166,13 @@ impl Expectation {
     fn mismatch(&self, response: &TestResponse) -> Option<String> {
         let json = || serde_json::from_str::<Value>(&response.text).unwrap_or_default();
         match self {
-            Expectation::Is(pointer, want) => {
-                let got = json().pointer(pointer).cloned();
-                let same = match (got.as_ref().and_then(Value::as_f64), want.as_f64()) {
-                    (Some(got), Some(want)) => got == want,
-                    _ => got.as_ref() == Some(want),
+            Expectation::Is(pointer, expected) => {
+                let actual = json().pointer(pointer).cloned();
+                let equal = match (actual.as_ref().and_then(Value::as_f64), expected.as_f64()) {
+                    (Some(actual), Some(expected)) => actual == expected,
+                    _ => actual.as_ref() == Some(expected),
                 };
-                (!same).then(|| format!("{pointer} is {got:?} instead of {want}"))
+                (!equal).then(|| format!("{pointer} is {actual:?} instead of {expected}"))
             }
             Expectation::Has(pointer) => {
                 json().pointer(pointer).is_none().then(|| format!("{pointer} is not there"))
@@ -174,26 +180,27 @@ impl Expectation {
             Expectation::Lacks(pointer) => {
                 json().pointer(pointer).is_some().then(|| format!("{pointer} is there"))
             }
-            Expectation::Keys(pointer, want) => {
+            Expectation::Keys(pointer, expected) => {
                 let json = json();
-                let found = json.pointer(pointer).and_then(Value::as_object);
-                let mut got: Vec<&str> =
-                    found.map(|o| o.keys().map(String::as_str).collect()).unwrap_or_default();
-                let mut want: Vec<&str> = want.split_whitespace().collect();
-                got.sort_unstable();
-                want.sort_unstable();
-                (got != want).then(|| format!("{pointer} has the keys {got:?}, not {want:?}"))
+                let object = json.pointer(pointer).and_then(Value::as_object);
+                let mut actual: Vec<&str> =
+                    object.map(|o| o.keys().map(String::as_str).collect()).unwrap_or_default();
+                let mut expected: Vec<&str> = expected.split_whitespace().collect();
+                actual.sort_unstable();
+                expected.sort_unstable();
+                (actual != expected)
+                    .then(|| format!("{pointer} has the keys {actual:?}, not {expected:?}"))
             }
-            Expectation::Text(want) => {
-                (response.text != *want).then(|| format!("the body is not {want}"))
+            Expectation::Text(expected) => {
+                (response.text != *expected).then(|| format!("the body is not {expected}"))
             }
             Expectation::Part(part) => {
                 (!response.text.contains(part)).then(|| format!("{part:?} is not in the body"))
             }
-            Expectation::Header(name, want) => {
-                let got = response.header(name);
-                let same = if want == UUID { got.len() == 36 } else { got == want };
-                (!same).then(|| format!("the header {name} is {got:?} instead of {want:?}"))
+            Expectation::Header(name, expected) => {
+                let actual = response.header(name);
+                let equal = if expected == UUID { actual.len() == 36 } else { actual == expected };
+                (!equal).then(|| format!("the header {name} is {actual:?} instead of {expected:?}"))
             }
         }
     }

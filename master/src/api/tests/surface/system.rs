@@ -185,7 +185,7 @@ const FORM: (&str, &str) = ("Content-Type", "multipart/form-data; boundary=X");
 
 #[tokio::test]
 async fn v2_artifacts_without_a_store() {
-    let off = "the artifact store is disabled on this node; start bramble with --artifact-store \
+    let disabled_message = "the artifact store is disabled on this node; start bramble with --artifact-store \
          (for a node booted from a bramble image: `bramble-image configure CARD --set \
          artifact-store=true`)";
     let requests = [
@@ -194,7 +194,7 @@ async fn v2_artifacts_without_a_store() {
         "GET /v2/artifacts/a",
         "DELETE /v2/artifacts/a/b",
     ];
-    table(requests.map(|request| line("no store", request, 404).message(off))).await;
+    table(requests.map(|request| line("no store", request, 404).message(disabled_message))).await;
 }
 
 #[tokio::test]

@@ -7,19 +7,19 @@ const TASK: &str = "appId healthCheckResults host id ipAddresses localVolumes po
     servicePorts slaveId stagedAt startedAt state version";
 const WEB_LINE: &str = "web\t10001\tnode1:31000\tnode1:31000\t\n";
 
-fn text(name: &'static str, path: &str, want: &str) -> Line {
+fn text(name: &'static str, path: &str, expected: &str) -> Line {
     line(name, format!("GET {path}"), 200)
         .with("Accept", "text/plain")
         .header("content-type", "text/plain")
-        .text(want)
+        .text(expected)
 }
 
 #[tokio::test]
 async fn get_v2_tasks() {
     let count = |name, query: &str, count: usize| {
         let pointers = ["/tasks/0", "/tasks/1", "/tasks/2", "/tasks/3"];
-        let found = line(name, format!("GET /v2/tasks{query}"), 200).lacks(pointers[count]);
-        if count > 0 { found.has(pointers[count - 1]) } else { found }
+        let base = line(name, format!("GET /v2/tasks{query}"), 200).lacks(pointers[count]);
+        if count > 0 { base.has(pointers[count - 1]) } else { base }
     };
     table([
         count("all", "", 3),
@@ -97,11 +97,11 @@ async fn text_of_every_kind_of_port() {
             linux_info: None,
         });
     });
-    let want = "web\t10001\tnode1:31000\tnode1:31000\t\n\
+    let expected = "web\t10001\tnode1:31000\tnode1:31000\t\n\
         web\t10002\t\n\
         web\t10003\t\n";
     let response = send(&node, "GET /v2/apps/web/tasks", &[("Accept", "text/plain")], "").await;
-    assert_eq!(response.text, want);
+    assert_eq!(response.text, expected);
 }
 
 const BOTH: &str = "You cannot use scale and wipe at the same time.";
@@ -110,16 +110,16 @@ const BOTH: &str = "You cannot use scale and wipe at the same time.";
 async fn delete_v2_apps_id_tasks() {
     let kill =
         |name, query: &str, status| line(name, format!("DELETE /v2/apps/web/tasks{query}"), status);
-    let both = |line: Line| line.is("/tasks/0/id", WEB_ONE).is("/tasks/1/id", WEB_TWO);
+    let both_tasks = |line: Line| line.is("/tasks/0/id", WEB_ONE).is("/tasks/1/id", WEB_TWO);
     table([
-        both(kill("all", "", 200)).keys("", "tasks").header("marathon-deployment-id", ""),
-        both(kill("on a host", "?host=node1", 200)),
-        both(kill("on any host", "?host=*", 200)),
+        both_tasks(kill("all", "", 200)).keys("", "tasks").header("marathon-deployment-id", ""),
+        both_tasks(kill("on a host", "?host=node1", 200)),
+        both_tasks(kill("on any host", "?host=*", 200)),
         kill("on a host without any", "?host=other", 200).is("/tasks", json!([])),
-        both(kill("wipe", "?wipe=true", 200)),
+        both_tasks(kill("wipe", "?wipe=true", 200)),
         kill("scale", "?scale=true", 200).deploys(),
         kill("scale in any case", "?scale=True", 200).deploys(),
-        both(kill("scale=False", "?scale=False", 200)),
+        both_tasks(kill("scale=False", "?scale=False", 200)),
         kill("scale and wipe", "?scale=true&wipe=true", 400).message(BOTH),
         line("the app shrinks", "GET /v2/apps/web", 200)
             .after("DELETE /v2/apps/web/tasks?scale=true", "")
@@ -142,8 +142,9 @@ async fn delete_v2_apps_id_tasks() {
 
 #[tokio::test]
 async fn delete_v2_apps_id_tasks_task() {
-    let kill =
-        |name, rest: &str, status| line(name, format!("DELETE /v2/apps/web/tasks/{rest}"), status);
+    let kill = |name, suffix: &str, status| {
+        line(name, format!("DELETE /v2/apps/web/tasks/{suffix}"), status)
+    };
     let task_path = |query: &str| format!("{WEB_ONE}{query}");
     table([
         kill("one", &task_path(""), 200).keys("", "task").is("/task/id", WEB_ONE),

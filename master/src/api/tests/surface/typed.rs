@@ -20,33 +20,36 @@ const OBJECTS: &str = "container delay docker env labels lastTaskFailure process
     unreachableStrategy upgradeStrategy versionInfo";
 
 /// Collects the values in a response that have the wrong type for their key.
-fn collect_type_errors(at: &str, value: &Value, found: &mut Vec<String>) {
+fn collect_type_errors(at: &str, value: &Value, errors: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
             for (key, value) in fields {
                 let at = format!("{at}/{key}");
-                let has = |list: &str| list.split_whitespace().any(|candidate| candidate == key);
+                let is_listed =
+                    |list: &str| list.split_whitespace().any(|candidate| candidate == key);
                 // The keys in these maps are chosen by users.
-                let of_user =
+                let user_defined =
                     ["env", "labels"].iter().any(|map| at.ends_with(&format!("{map}/{key}")));
-                let good = match value {
+                let valid = match value {
                     Value::Null => false,
-                    _ if of_user => value.is_string(),
+                    _ if user_defined => value.is_string(),
                     // An app's id in a deployment's actions, else the app itself.
                     _ if key == "app" => value.is_string() || value.is_object(),
-                    Value::Number(_) => has(NUMBERS),
-                    Value::Bool(_) => has(BOOLEANS),
-                    Value::Array(_) => has(LISTS),
-                    Value::Object(_) => has(OBJECTS),
-                    Value::String(_) => ![NUMBERS, BOOLEANS, LISTS, OBJECTS].iter().any(|l| has(l)),
+                    Value::Number(_) => is_listed(NUMBERS),
+                    Value::Bool(_) => is_listed(BOOLEANS),
+                    Value::Array(_) => is_listed(LISTS),
+                    Value::Object(_) => is_listed(OBJECTS),
+                    Value::String(_) => {
+                        ![NUMBERS, BOOLEANS, LISTS, OBJECTS].iter().any(|l| is_listed(l))
+                    }
                 };
-                if !good {
-                    found.push(format!("{at} is {value}"));
+                if !valid {
+                    errors.push(format!("{at} is {value}"));
                 }
-                collect_type_errors(&at, value, found);
+                collect_type_errors(&at, value, errors);
             }
         }
-        Value::Array(all) => all.iter().for_each(|item| collect_type_errors(at, item, found)),
+        Value::Array(all) => all.iter().for_each(|item| collect_type_errors(at, item, errors)),
         _ => {}
     }
 }
@@ -55,7 +58,7 @@ fn collect_type_errors(at: &str, value: &Value, found: &mut Vec<String>) {
 async fn every_key_has_its_type() {
     let node = Node::start().await;
     node.edit(seed);
-    let mut found = Vec::new();
+    let mut errors = Vec::new();
     for path in [
         "/v2/apps?embed=apps.tasks&embed=apps.lastTaskFailure&embed=apps.deployments",
         "/v2/apps/web",
@@ -68,7 +71,7 @@ async fn every_key_has_its_type() {
     ] {
         let response = node.get(path).await;
         assert_eq!(response.status, 200, "{path}: {}", response.text);
-        collect_type_errors(path, &response.json(), &mut found);
+        collect_type_errors(path, &response.json(), &mut errors);
     }
-    assert_eq!(found, [""; 0]);
+    assert_eq!(errors, [""; 0]);
 }
